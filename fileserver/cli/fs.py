@@ -47,7 +47,7 @@ from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
 SECTIONS: Final = {
-    "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info", "share"),
+    "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info", "share", "mount"),
     "Single files, for scripts": ("read", "write", "append", "cas", "delete", "touch", "stat", "list", "lock"),
     "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
@@ -74,6 +74,7 @@ MODULES: Final = {
     "files.sync": ("get", "put"),
     "files.usage": ("du",),
     "lock": ("lock",),
+    "mount": ("mount",),
 }
 """Where in :mod:`fileserver.cli.fs_commands` the commands are that this module doesn't define."""
 

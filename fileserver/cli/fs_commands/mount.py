@@ -1,0 +1,124 @@
+"""``bin/fs mount``: show a folder as a directory."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import resource
+import signal
+import socket
+import sys
+import tempfile
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+
+import click
+
+from fileserver.cli.common import PathOption, check_directory, discard_output, fail, warn
+from fileserver.cli.fs_commands.connection import client_options
+from fileserver.cli.fs_commands.errors import explained_errors
+from fileserver.cli.fs_commands.instants import AT
+from fileserver.cli.terminal import one_line
+from fileserver.client.options import Options as ClientOptions
+from fileserver.client.plain_asyncio import asyncio_session
+from fileserver.mount.fuse.mounting import MountError, check_system, checked_directory
+from fileserver.mount.options import Options
+
+_DISK_TEMPORARY: Final = "/var/tmp"
+"""Unlike /tmp, this is hardly ever in memory."""
+
+
+@click.command()
+@click.argument("paths", nargs=-1, metavar="[FOLDER] DIR")
+@click.option("--read-only", is_flag=True, help="Refuse all changes.")
+@click.option("--allow-other", is_flag=True, help="Let other users of this machine in, as the files' modes allow.")
+@AT
+@click.option(
+    "--spool",
+    type=PathOption(path_type=Path),
+    metavar="DIR",
+    help=f"Where large writes wait until they are saved. Default: TMPDIR, or else {_DISK_TEMPORARY}.",
+)
+@click.pass_context
+def mount(
+    context: click.Context,
+    paths: tuple[str, ...],
+    read_only: bool,
+    allow_other: bool,
+    at: int | datetime | None,
+    spool: Path | None,
+) -> None:
+    """Show a folder as a directory.
+
+    Any number of machines can mount a folder at once, and locks hold across all of them. Without FOLDER, DIR shows all
+    files. With --at, it shows the past and is read-only. This needs Linux and fusermount3.
+
+    The command stays in the foreground. ^C, SIGTERM or fusermount3 -u DIR saves what is left and ends it.
+    """
+    if len(paths) not in {1, 2} or not paths[-1]:
+        raise click.UsageError("name a directory, or a folder and a directory, such as: shop/ /mnt/shop")
+    folder = paths[0].strip("/") if paths[1:] else ""
+    spool = (spool or _default_spool()).absolute()
+    tls_files = [str(each) for name in ("ca", "cert", "key") if (each := context.find_root().params[name])]
+    try:
+        check_system()
+        directory = checked_directory(paths[-1], [str(spool), *tls_files])
+        check_directory(spool, 0o700)
+        options = Options(
+            folder=os.fsencode(folder and f"{folder}/"),
+            is_read_only=read_only or at is not None,
+            at=at,
+            uid=os.getuid(),
+            gid=os.getgid(),
+            spool_directory=str(spool),
+            report=warn,
+        )
+        _allow_many_files()
+        logging.basicConfig(format="%(message)s")
+        client = client_options(context)
+        import uvloop  # noqa: PLC0415 - the help needn't wait for this
+
+        with explained_errors():
+            uvloop.run(_serve(client, options, directory, allow_other))
+    except MountError as error:
+        fail(str(error))
+
+
+async def _serve(client: ClientOptions, options: Options, directory: Path, allows_others: bool) -> None:
+    from fileserver.mount.fuse.serving import Mount  # noqa: PLC0415 - the help needn't wait for this
+
+    session = asyncio_session(client)
+    try:
+        served = Mount(session, options, directory, allows_others=allows_others)
+        hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]  # nohup ignores it.
+        for number in (signal.SIGINT, signal.SIGTERM, *hangup):
+            asyncio.get_running_loop().add_signal_handler(number, served.end)
+        await served.serve(lambda: _announce(f"mounted {os.fsdecode(options.folder) or 'all files'} on {directory}"))
+    finally:
+        await session.close()
+
+
+def _default_spool() -> Path:
+    is_usable = not os.environ.get("TMPDIR") and os.access(_DISK_TEMPORARY, os.W_OK)
+    return Path(_DISK_TEMPORARY if is_usable else tempfile.gettempdir())
+
+
+def _allow_many_files() -> None:
+    """Raise the limit of open files, since each file with large unsaved writes has a temporary one."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(OSError, ValueError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+
+
+def _announce(line: str) -> None:
+    """Tell the user that the directory is ready, and systemd too if it waits for that."""
+    try:
+        print(one_line(line, sys.stdout), flush=True)
+    except OSError:  # The mount is of use without a reader.
+        discard_output()
+    if address := os.environ.get("NOTIFY_SOCKET"):
+        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.sendto(b"READY=1", "\0" + address[1:] if address.startswith("@") else address)

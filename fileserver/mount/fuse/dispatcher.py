@@ -1,0 +1,200 @@
+"""Runs the kernel's requests, and replies to each exactly once.
+
+Most calls finish without waiting, so a call begins at once, and gets a task only if it suspends.
+
+Once we have read a request, not even SIGKILL ends its caller before we reply. But calls of the file system can't be
+cancelled. So a slow call whose caller has a signal is *abandoned*: the caller gets an error, and the call goes on.
+
+* A query is abandoned with EINTR.
+* A change is abandoned only if its program is to end, and with EIO, like any change whose outcome is unknown. Programs
+  repeat a call after EINTR, which would append twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Final
+
+import attrs
+
+from fileserver.mount.fuse import wire
+from fileserver.mount.fuse.operations import Handler, Operations, Request
+from fileserver.mount.fuse.signals import Urgency, urgency_of
+from fileserver.mount.fuse.wire import Opcode
+from fileserver.mount.interface import KernelCache
+
+PATIENCE_SECONDS: Final = 0.7
+"""How long a call runs before it can be abandoned."""
+_CHECK_SECONDS: Final = 0.1
+_ERROR_NUMBER_END: Final = 512
+"""The kernel rejects a reply with a higher number, and would leave its caller waiting."""
+_CLOSES: Final = frozenset({Opcode.FLUSH, Opcode.RELEASE, Opcode.RELEASEDIR})
+_FORGETS: Final = frozenset({Opcode.FORGET, Opcode.BATCH_FORGET})
+_log: Final = logging.getLogger(__name__)
+
+
+@attrs.define
+class _Call:
+    request: Request
+    began_at: float
+    task: asyncio.Task[None]
+
+
+class Dispatcher:
+    """The calls of one mount."""
+
+    def __init__(self, operations: Operations, kernel: KernelCache, send: Callable[[bytes], object]) -> None:
+        """``send`` writes a reply, and raises OSError if the kernel doesn't take it."""
+        self._operations: Final = operations
+        self._handlers = operations.handlers
+        self._kernel: Final = kernel
+        self._send: Final = send
+        self._loop: Final = asyncio.get_running_loop()
+        self._waiting: Final[dict[int, _Call]] = {}
+        """The suspended calls that need a reply, by the number of the request."""
+        self._abandoned: Final[dict[int, _Call]] = {}
+        self._forgets: Final[list[Request]] = []
+        """These wait until no call is abandoned, since the kernel no longer keeps the nodes of such a call alive."""
+        self._check: asyncio.TimerHandle | None = None
+        self._last_ended = 0
+        """The thread that was last found to be ending. It doesn't have to wait anew for each file that it closes."""
+        self._default_error = errno.ENOSYS
+
+    def receive(self, message: bytes) -> None:
+        """Begin to handle a request."""
+        if len(message) < wire.REQUEST.size:
+            _log.error("the kernel has sent a request of only %d bytes", len(message))
+            return
+        request = Request(message)
+        if (handler := self._handlers.get(request.opcode)) is None:
+            self._handle_other(request)
+            return
+        call = self._run(handler, request)
+        try:
+            awaited = call.send(None)
+        except StopIteration:
+            return
+        task = self._loop.create_task(_Begun(call, awaited).finish())
+        self._waiting[request.number] = _Call(request, self._loop.time(), task)
+        if self._check is None:
+            self._check = self._loop.call_later(_CHECK_SECONDS, self._check_callers)
+
+    async def close(self) -> None:
+        """Refuse further requests, and wait for the running calls. Those that wait for locks are interrupted."""
+        self._handlers, self._default_error = {}, errno.ENOTCONN
+        calls = [*self._waiting.values(), *self._abandoned.values()]
+        for call in calls:
+            call.request.is_interrupted = True
+        if calls:
+            await asyncio.wait([call.task for call in calls])
+
+    def _handle_other(self, request: Request) -> None:
+        if request.opcode == Opcode.INTERRUPT:
+            number = request.body[: wire.NUMBER.size].ljust(wire.NUMBER.size)
+            if call := self._waiting.get(*wire.NUMBER.unpack(number)):  # Otherwise the reply is on its way.
+                call.request.is_interrupted = True
+                if call.request.opcode == Opcode.SETLKW:  # Give the call time to end by itself, with EINTR.
+                    call.began_at = self._loop.time()
+        elif request.opcode in _FORGETS:
+            self._forgets.append(request)
+            self._forget()
+        else:
+            self._reply(request, self._default_error)
+
+    def _forget(self) -> None:
+        while self._forgets and not self._abandoned:
+            try:
+                self._operations.forget(self._forgets.pop())
+            except Exception:  # noqa: BLE001 - a bug mustn't end the mount
+                _log.exception("can't forget a node")
+
+    async def _run(self, handler: Handler, request: Request) -> None:
+        try:
+            if self._abandoned and request.opcode in _CLOSES:
+                # An abandoned call may still use the handle, or get a lock that closing has to release.
+                earlier = [each.task for each in self._abandoned.values() if each.request.node == request.node]
+                if earlier:
+                    await asyncio.wait(earlier)
+            error, body = 0, await handler(request)
+        except Exception as problem:  # noqa: BLE001 - a bug costs only this request
+            error, body = _number_of(problem, request), b""
+            if error == errno.EINTR and not self._handlers:  # Without a signal, the caller would see ERESTARTSYS.
+                error = errno.ENOTCONN
+        self._waiting.pop(request.number, None)
+        if request.number not in self._abandoned and self._reply(request, error, body):
+            return
+        try:
+            if not error:
+                await self._operations.undo(request, body)
+            if request.opcode in {Opcode.WRITE, Opcode.SETATTR, Opcode.OPEN}:
+                self._kernel.drop_content(request.node)  # The kernel believes that nothing has changed.
+        except Exception as problem:  # noqa: BLE001 - a bug costs only this request
+            _number_of(problem, request)
+        self._waiting.pop(request.number, None)
+        self._abandoned.pop(request.number, None)
+        self._forget()
+
+    def _reply(self, request: Request, error: int, body: bytes = b"") -> bool:
+        """Reply, and return whether the kernel has taken the reply."""
+        try:
+            self._send(wire.REPLY.pack(wire.REPLY.size + len(body), -error, request.number) + body)
+        except OSError as problem:
+            if problem.errno not in {errno.ENOENT, errno.ENODEV}:  # These mean that the mount has ended.
+                _log.error("the kernel has rejected the reply to opcode %d: %s", request.opcode, problem.strerror)
+            return False
+        return True
+
+    def _check_callers(self) -> None:
+        """Abandon calls. This polls, because the kernel reports only the first signal of a call, and none at exit."""
+        self._check = self._loop.call_later(_CHECK_SECONDS, self._check_callers) if self._waiting else None
+        slow_before = self._loop.time() - PATIENCE_SECONDS
+        for call in list(self._waiting.values()):
+            request = call.request
+            is_slow = call.began_at < slow_before or request.pid == self._last_ended
+            if not (is_slow and (request.is_interrupted or request.opcode == Opcode.FLUSH)):
+                continue
+            urgency = urgency_of(request.pid)
+            if urgency is Urgency.ENDING:
+                self._last_ended = request.pid
+            if urgency >= (Urgency.HANDLER if request.is_repeatable else Urgency.ENDING):
+                self._abandon(call)
+
+    def _abandon(self, call: _Call) -> None:
+        request = call.request
+        self._abandoned[request.number] = self._waiting.pop(request.number)
+        self._reply(request, errno.EINTR if request.is_repeatable else errno.EIO)
+
+
+def _number_of(problem: Exception, request: Request) -> int:
+    """Return the error number for the caller, and log the exception if it is unexpected."""
+    if isinstance(problem, OSError) and 0 < (number := problem.errno or 0) < _ERROR_NUMBER_END:
+        return number
+    _log.error("%s has failed", Opcode(request.opcode).name, exc_info=problem)
+    return errno.EIO
+
+
+@attrs.frozen
+class _Begun:
+    """A coroutine that has suspended once, outside any task. Python 3.12 has eager tasks for this."""
+
+    coroutine: Coroutine[Any, Any, None]
+    awaited: object
+
+    async def finish(self) -> None:
+        await self
+
+    def __await__(self) -> Generator[object, None, None]:
+        awaited = self.awaited
+        try:
+            while True:
+                try:
+                    yield awaited
+                except BaseException as error:  # noqa: BLE001 - it is passed on
+                    awaited = self.coroutine.throw(error)
+                else:
+                    awaited = self.coroutine.send(None)
+        except StopIteration:
+            return

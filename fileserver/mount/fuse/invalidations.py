@@ -1,0 +1,138 @@
+"""Tells the kernel what to drop from its caches."""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+import socket
+import subprocess
+import sys
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from fileserver.mount.fuse import invalidator, wire
+from fileserver.mount.fuse.mounting import DEVICE
+from fileserver.mount.interface import LEAF_BYTES_MAX
+
+_NAMES_MAX: Final = 100_000
+"""If this many invalidations wait, further names are left to expire, which they do before their turn would come."""
+_PER_PACKET: Final = invalidator.PACKET_BYTES_MAX // 512
+_FUSE_DEV_IOC_CLONE: Final = 0x8004_E500
+
+
+class Invalidations:
+    """A `KernelCache`. It does nothing before `start` and after `close`.
+
+    What can block goes to :mod:`~fileserver.mount.fuse.invalidator`, one packet at a time. Equal notifications that
+    gather meanwhile are merged, so there is at most one for each node.
+    """
+
+    def __init__(self) -> None:
+        self._loop: Final = asyncio.get_running_loop()
+        self._device = -1
+        self._can_expire = False
+        self._socket: socket.socket | None = None
+        self._process: subprocess.Popen[bytes] | None = None
+        self._queued: Final[dict[bytes, None]] = {}
+        self._is_busy = False
+        self._sent = 0
+        self._done = 0
+        self._waiters: Final = deque[tuple[int, asyncio.Future[None]]]()
+        """Each waits until this many notifications are done."""
+
+    def start(self, device: int, *, can_expire: bool, on_failure: Callable[[], None]) -> None:
+        """Start the process. ``on_failure`` is called if it ends early. Raises OSError."""
+        self._device, self._can_expire = device, can_expire
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with theirs, open(DEVICE, "r+b", buffering=0) as clone:
+            fcntl.ioctl(clone, _FUSE_DEV_IOC_CLONE, wire.FLAGS.pack(device))
+            os.set_blocking(clone.fileno(), False)
+            descriptors = (theirs.fileno(), clone.fileno())
+            self._process = subprocess.Popen(
+                [sys.executable, "-I", "-S", invalidator.__file__, *map(str, descriptors)],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                cwd="/",
+                pass_fds=descriptors,
+                start_new_session=True,  # It has to survive a SIGKILL for our process group.
+            )
+        self._socket = ours
+        self._loop.add_reader(ours.fileno(), self._receive, ours, on_failure)
+
+    def close(self) -> None:
+        """Let the process end, and wake all who wait."""
+        if self._socket is not None:
+            self._loop.remove_reader(self._socket.fileno())
+            self._socket.close()
+            self._socket = None
+        self._queued.clear()
+        self._done = self._sent
+        while self._waiters:
+            _wake(self._waiters.popleft()[1])
+
+    def join(self) -> None:
+        """Wait for the end of the process, after `close` and after the device was closed."""
+        if self._process is not None:
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(5)
+
+    def drop_stat(self, node: int) -> None:
+        """See `KernelCache`. The kernel needs no lock for this that a request could hold."""
+        if self._socket is not None:
+            try:
+                os.write(self._device, wire.encode_node_invalidation(node, with_content=False))
+            except OSError:  # The kernel doesn't know the node.
+                pass
+
+    def drop_content(self, node: int) -> None:
+        """See `KernelCache`."""
+        self._queue(wire.encode_node_invalidation(node, with_content=True))
+
+    def drop_entry(self, parent: int, leaf: bytes) -> None:
+        """See `KernelCache`. Dropping a name outright would detach working directories and mounts below it."""
+        if len(self._queued) < _NAMES_MAX and len(leaf) <= LEAF_BYTES_MAX:
+            self._queue(wire.encode_entry_invalidation(parent, leaf, only_expires=self._can_expire))
+
+    async def settle(self) -> None:
+        """See `KernelCache`."""
+        if (count := self._sent + len(self._queued)) > self._done:
+            waiter = self._loop.create_future()
+            self._waiters.append((count, waiter))
+            await waiter
+
+    def _queue(self, notification: bytes) -> None:
+        if self._socket is not None:
+            self._queued[notification] = None
+            if not self._is_busy:
+                self._is_busy = True
+                self._loop.call_soon(self._send)
+
+    def _send(self) -> None:
+        packet = list(islice(self._queued, _PER_PACKET))
+        self._is_busy = bool(packet)
+        if packet and self._socket is not None:
+            for notification in packet:
+                del self._queued[notification]
+            self._sent += len(packet)
+            with suppress(ConnectionError):  # `_receive` notices this, too.
+                self._socket.send(b"".join(packet))
+
+    def _receive(self, source: socket.socket, on_failure: Callable[[], None]) -> None:
+        with suppress(ConnectionError):
+            if source.recv(1):
+                self._done = self._sent
+                while self._waiters and self._waiters[0][0] <= self._done:
+                    _wake(self._waiters.popleft()[1])
+                self._send()
+                return
+        self.close()
+        on_failure()
+
+
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)

@@ -1,0 +1,149 @@
+"""Mounts and unmounts with ``fusermount3``, which lets ordinary users do that, and explains what prevents it."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import shlex
+import shutil
+import socket
+import stat
+import subprocess
+import sys
+import threading
+from collections.abc import Iterable
+from concurrent.futures import Future
+from pathlib import Path
+from typing import Final, NamedTuple
+
+DEVICE: Final = "/dev/fuse"
+PROGRAM: Final = "fusermount3"
+_SUBTYPE: Final = "quintet"
+_PROBE_SECONDS: Final = 3
+_IN_CONTAINERS: Final = "a container needs --device /dev/fuse --cap-add SYS_ADMIN"
+
+
+class MountError(Exception):
+    """A directory can't be mounted or served. The text is one line with the cause and the fix."""
+
+
+class _Listed(NamedTuple):
+    """A mount in the kernel's table."""
+
+    device_number: bytes
+    kind: str
+
+
+def check_system() -> None:
+    """Check that this machine has FUSE, and that we may use it. Raises MountError."""
+    if sys.platform != "linux":
+        raise MountError("mounting needs Linux: use put and get instead")
+    if shutil.which(PROGRAM) is None:
+        raise MountError(f"{PROGRAM} isn't installed: install the package fuse3")
+    try:
+        os.close(os.open(DEVICE, os.O_RDWR))
+    except PermissionError:
+        raise MountError(f"no permission to open {DEVICE}: as root, run chmod 666 {DEVICE}; {_IN_CONTAINERS}") from None
+    except OSError:
+        raise MountError(f"{DEVICE} is missing: as root, run modprobe fuse; {_IN_CONTAINERS}") from None
+
+
+def checked_directory(typed: str, needed: Iterable[str] = ()) -> Path:
+    """Return the real path of a mount point. It mustn't hide what this process has ``needed``. Raises MountError."""
+    unmount = f"{PROGRAM} -u {shlex.quote(typed)}"
+    try:
+        directory, mode = _probe(typed)
+    except FileNotFoundError:
+        raise MountError(f"{typed} doesn't exist: create it with mkdir -p {shlex.quote(typed)}") from None
+    except TimeoutError:
+        raise MountError(f"{typed} is already mounted, and doesn't answer: unmount it with {unmount} -z") from None
+    except OSError as error:
+        if error.errno in {errno.ENOTCONN, errno.ECONNABORTED}:
+            raise MountError(f"{typed} is a mount whose process has ended: remove it with {unmount}") from None
+        raise MountError(f"{typed}: {error.strerror}: choose a directory of your own") from None
+    if not stat.S_ISDIR(mode):
+        raise MountError(f"{typed} isn't a directory: name an empty directory")
+    if (listed := _listed_at(directory)) and listed.kind == f"fuse.{_SUBTYPE}":
+        raise MountError(f"{typed} is already mounted: choose another directory, or unmount it with {unmount}")
+    for path in (sys.prefix, sys.base_prefix, __file__, *needed):
+        if Path(path).resolve().is_relative_to(directory):
+            raise MountError(f"a mount on {typed} would hide {path}, which it needs: choose another directory")
+    return directory
+
+
+def _probe(typed: str) -> tuple[Path, int]:
+    """Return the real path and the mode. This uses a thread, since a mount whose process is stopped never answers."""
+    result = Future[tuple[Path, int]]()
+
+    def probe() -> None:
+        try:
+            os.statvfs(typed)  # Unlike stat, this is never answered from the cache.
+            result.set_result((Path(typed).resolve(), Path(typed).stat().st_mode))
+        except OSError as error:
+            result.set_exception(error)
+
+    threading.Thread(target=probe, daemon=True).start()
+    return result.result(_PROBE_SECONDS)
+
+
+def _listed_at(directory: Path) -> _Listed | None:
+    """Return the topmost mount on a directory, without touching the directory."""
+    escaped = re.sub(rb"[ \t\n\\]", lambda found: b"\\%03o" % ord(found[0]), bytes(directory))
+    for line in reversed(Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]):
+        fields = line.split(b" ")
+        if fields[4] == escaped:
+            return _Listed(fields[2], os.fsdecode(fields[fields.index(b"-") + 1]))
+    return None
+
+
+class MountPoint:
+    """A mounted directory. Both mounting and unmounting block."""
+
+    def __init__(self, directory: Path, source: str, *, is_read_only: bool, allows_others: bool) -> None:
+        """Mount a directory, which ``df`` lists under the name ``source``. Raises MountError."""
+        self._directory: Final = directory
+        name = re.sub(r"[^\w./:@+-]", "_", source, flags=re.ASCII)[:200]
+        options = ["nosuid", "nodev", "default_permissions", f"subtype={_SUBTYPE}", f"fsname={name}"]
+        options += ["ro"] * is_read_only + ["allow_other"] * allows_others
+        ours, theirs = socket.socketpair()
+        with ours:
+            with theirs:
+                complaint = self._run("-o", ",".join(options), channel=theirs.fileno())
+            _, descriptors, _, _ = socket.recv_fds(ours, 1, 1)
+        if not descriptors:
+            raise MountError(self._explained(complaint))
+        self.device: Final = descriptors[0]
+        """The descriptor on which the requests arrive. The caller closes it."""
+        os.set_inheritable(self.device, False)
+        self._listed: Final = _listed_at(directory)
+
+    def unmount(self) -> None:
+        """Detach the mount even if it is in use, unless it is gone or was replaced. Raises MountError."""
+        if _listed_at(self._directory) != self._listed:
+            return
+        complaint = self._run("-u", "-z")
+        if _listed_at(self._directory) == self._listed:
+            raise MountError(f"can't unmount {self._directory}: {complaint}")
+
+    def _run(self, *options: str, channel: int | None = None) -> str:
+        """Run fusermount3, and return its messages in one line."""
+        done = subprocess.run(
+            [PROGRAM, *options, "--", self._directory],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            env={**os.environ, "LC_ALL": "C", "_FUSE_COMMFD": str(channel)},
+            pass_fds=() if channel is None else (channel,),
+            start_new_session=True,  # A second ^C mustn't end it halfway.
+            check=False,
+        )
+        return " ".join(os.fsdecode(done.stderr).replace(f"{PROGRAM}: ", "").split())
+
+    def _explained(self, complaint: str) -> str:
+        if "user_allow_other" in complaint:
+            return "--allow-other isn't allowed for this user: as root, add the line user_allow_other to /etc/fuse.conf"
+        if "no write access" in complaint:
+            return f"no permission to mount on {self._directory}: choose a directory that you own and can write to"
+        if "not permitted" in complaint or "Permission denied" in complaint:
+            return f"no permission to mount ({complaint}): {PROGRAM} must be setuid root, and {_IN_CONTAINERS}"
+        return f"can't mount on {self._directory}: {complaint}"

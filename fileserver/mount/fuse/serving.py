@@ -1,0 +1,129 @@
+"""The life of a mount: reach the cluster, mount, answer the kernel, unmount and save."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import io
+import mmap
+import os
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from fileserver.client.session import Session
+from fileserver.mount.file_system import FileSystem
+from fileserver.mount.fuse import wire
+from fileserver.mount.fuse.dispatcher import Dispatcher
+from fileserver.mount.fuse.invalidations import Invalidations
+from fileserver.mount.fuse.mounting import MountError, MountPoint
+from fileserver.mount.fuse.operations import Operations, Request
+from fileserver.mount.fuse.wire import Feature
+from fileserver.mount.options import Options
+
+_LOCKS: Final = Feature.POSIX_LOCKS | Feature.FLOCK_LOCKS
+_REQUESTS_PER_TURN: Final = 16
+"""After this many requests, the replies of the cluster and the timers get a turn."""
+
+
+class Mount:
+    """A folder on a directory. It needs asyncio's event loop, and a session with an `AsyncioDriver`."""
+
+    def __init__(self, session: Session, options: Options, directory: Path, *, allows_others: bool = False) -> None:
+        self._options: Final = options
+        self._directory: Final = directory
+        self._allows_others: Final = allows_others
+        self._loop: Final = asyncio.get_running_loop()
+        self._kernel: Final = Invalidations()
+        self._files: Final = FileSystem(session, self._kernel, options)
+        self._buffer: Final = memoryview(bytearray(wire.REQUEST_BYTES_MAX))
+        self._ending: Final = asyncio.Event()
+        self._starting: asyncio.Task[None] | None = None
+        self._failure: str | None = None
+        self._is_connected = False
+
+    def end(self, failure: str | None = None) -> None:
+        """Let `serve` unmount, save and return; with a ``failure``, it raises MountError instead."""
+        self._failure = self._failure or failure
+        self._ending.set()
+        if self._starting is not None:
+            self._starting.cancel()
+
+    async def serve(self, on_mounted: Callable[[], None]) -> None:
+        """Serve until `end` is called or the directory is unmounted. Raises ClientError and MountError."""
+        self._starting = asyncio.create_task(self._files.start())
+        await asyncio.wait([self._starting])
+        if self._starting.cancelled():
+            return
+        self._starting.result()
+        # The steps of the end run from the last to the first. Requests are answered until everything is saved, if only
+        # with errors, because saving may wait for an invalidation, and that for a request.
+        async with AsyncExitStack() as last_steps, AsyncExitStack() as first_steps:
+            first_steps.push_async_callback(self._files.close)
+            point = await asyncio.to_thread(
+                MountPoint,
+                self._directory,
+                f"quintet:{os.fsdecode(self._options.folder)}",
+                is_read_only=self._options.is_read_only or self._options.at is not None,
+                allows_others=self._allows_others,
+            )
+            last_steps.callback(self._kernel.join)
+            device = last_steps.enter_context(io.FileIO(point.device, "r+"))
+            last_steps.callback(self._kernel.close)
+            last_steps.callback(self._disconnect, device)
+            dispatcher = Dispatcher(Operations(self._files), self._kernel, partial(os.write, point.device))
+            first_steps.push_async_callback(dispatcher.close)
+            first_steps.push_async_callback(self._unmount, point)
+            self._connect(device, dispatcher)
+            on_mounted()
+            await self._ending.wait()
+        if self._failure is not None:
+            raise MountError(self._failure)
+
+    def _connect(self, device: io.FileIO, dispatcher: Dispatcher) -> None:
+        """Answer INIT, which the kernel has queued while mounting, and begin to read the other requests."""
+        request = Request(os.read(device.fileno(), wire.REQUEST_BYTES_MAX))
+        major, minor, read_ahead_bytes, offered = wire.INIT_IN.unpack_from(request.body)
+        if (major, minor) < (wire.MAJOR, wire.MINOR_MIN):
+            raise MountError(f"this kernel has version {major}.{minor} of FUSE: mounting needs Linux 4.20 or later")
+        if offered & Feature.INIT_EXT:
+            offered |= wire.FLAGS.unpack_from(request.body, wire.INIT_IN.size)[0] << 32
+        # The past never changes, so its locks concern only this machine, and are left to the kernel.
+        features = offered & sum(each for each in Feature if self._options.at is None or each not in _LOCKS)
+        reply = wire.encode_init(read_ahead_bytes, features, mmap.PAGESIZE)
+        device.write(wire.REPLY.pack(wire.REPLY.size + len(reply), 0, request.number) + reply)
+        os.set_blocking(device.fileno(), False)
+        self._loop.add_reader(device.fileno(), self._read, device, dispatcher)
+        self._is_connected = True
+        on_failure = partial(self.end, "the mount's second process was killed: mount again")
+        self._kernel.start(device.fileno(), can_expire=bool(features & Feature.HAS_EXPIRE_ONLY), on_failure=on_failure)
+
+    def _read(self, device: io.FileIO, dispatcher: Dispatcher) -> None:
+        for _ in range(_REQUESTS_PER_TURN):
+            try:
+                size = device.readinto(self._buffer)
+            except OSError as error:
+                if error.errno == errno.ENOENT:  # The request was withdrawn.
+                    continue
+                self._disconnect(device)
+                is_unmounted = error.errno in {errno.ENODEV, errno.ECONNABORTED}
+                self.end(None if is_unmounted else f"can't read the kernel's requests: {error.strerror}")
+                return
+            if not size:
+                return
+            dispatcher.receive(self._buffer[:size].tobytes())
+
+    def _disconnect(self, device: io.FileIO) -> None:
+        if self._is_connected:
+            self._is_connected = False
+            self._loop.remove_reader(device.fileno())
+
+    async def _unmount(self, point: MountPoint) -> None:
+        # After an unmount by somebody else, a new mount may have the same directory and even the same device number.
+        if self._is_connected or not self._ending.is_set():
+            try:
+                await asyncio.to_thread(point.unmount)
+            except MountError as error:
+                self._options.report(str(error))
