@@ -10,6 +10,7 @@ from tests.fuzzing.command_targets import COMMANDS, CONTENTS, ENTRIES
 from tests.fuzzing.cors_targets import CORS
 from tests.fuzzing.disk_targets import HARD_STATE, LOG, SNAPSHOT
 from tests.fuzzing.form_targets import FORM, FORM_POLICY
+from tests.fuzzing.fuse_targets import FUSE
 from tests.fuzzing.peer_targets import CODEC, FRAMES, HELLO
 from tests.fuzzing.policy_targets import POLICY, TAGS
 from tests.fuzzing.target import Target
@@ -24,5 +25,6 @@ TARGETS: Final[dict[str, Target]] = {
         *(ENTRIES, COMMANDS, CONTENTS),
         *(LOG, HARD_STATE, SNAPSHOT),
         *(BLOB_FILE, BLOB_MESSAGE),
+        FUSE,
     )
 }
