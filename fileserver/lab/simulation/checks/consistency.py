@@ -88,6 +88,7 @@ class Listed:
     attributes: Attributes | None = None
     """None if the list has neither attributes nor dates."""
     modified_us: int = 0
+    identity: int = attrs.field(default=0, eq=False)
 
 
 class ConsistencyChecker:
@@ -431,7 +432,8 @@ class ConsistencyChecker:
             dates = {state.modified_us or self.model.first_date_us}
             if request.known_index < self.model.first_date_index:
                 dates.add(state.modified_us)
-            if listed.attributes != state.attributes or listed.modified_us not in dates:
+            is_same_file = listed.identity == state.identity
+            if not is_same_file or listed.attributes != state.attributes or listed.modified_us not in dates:
                 return False
         return (state.version, len(state.content)) == (listed.version, listed.size) and state.may_have_left(
             listed.exptime

@@ -11,6 +11,7 @@ import attrs
 from fileserver.model.commands import (
     AbortUpload,
     BeginUpload,
+    CheckIdentity,
     CheckPrefix,
     Command,
     CompleteUpload,
@@ -27,6 +28,7 @@ from fileserver.model.commands import (
     RequestId,
     Revert,
     RevertAll,
+    SetAttributes,
     SetRule,
     TransactionCommand,
     content_in,
@@ -117,7 +119,9 @@ def attributes_in(command: Command) -> Attributes:
 def needs_upgrade(commands: Iterable[Command]) -> bool:
     """Return whether cluster version 1 must refuse these changes."""
     return any(
-        isinstance(each, FolderCommand | KeptCommand | CheckPrefix) or attributes_in(each) or len(name_in(each)) > 250
+        isinstance(each, FolderCommand | KeptCommand | CheckPrefix | CheckIdentity | SetAttributes)
+        or attributes_in(each)
+        or len(name_in(each)) > 250
         for each in commands
     )
 

@@ -280,4 +280,4 @@ def described(line: bytes, *, with_exptime: bool = True) -> Listed:
     epoch, attributes = datetime.fromtimestamp(0, UTC), tuple(sorted(entry["attributes"].items()))
     age = datetime.fromisoformat(entry["modified"]) - epoch if entry["modified"] else timedelta()
     numbers = entry["version"], entry["size"], (entry["expires_in"] or 0) if with_exptime else 0
-    return Listed(name, *numbers, attributes, age // timedelta(microseconds=1))
+    return Listed(name, *numbers, attributes, age // timedelta(microseconds=1), entry.get("identity", entry["version"]))

@@ -14,6 +14,8 @@ from fileserver.model.commands import (
     BeginUpload,
     Cas,
     Check,
+    CheckIdentity,
+    CheckLease,
     CheckPrefix,
     CheckTags,
     CompleteUpload,
@@ -27,6 +29,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     Revert,
+    SetAttributes,
     Touch,
     TransactionCommand,
     Truncate,
@@ -111,6 +114,10 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"check-%b %b" % (b"some" if what.has_files else b"none", what.name)
         case CheckTags():
             return b"check-tags %b %d %d" % (what.name, what.version, what.checksum)
+        case CheckIdentity():
+            return b"check-identity %b %d" % (what.name, what.identity)
+        case SetAttributes():
+            return b"%b\r\n%bset-attributes %b" % (_with_json(b"attributes", what.attributes), once, what.name)
         case Touch():
             return b"%btouch %b %d" % (once, what.name, what.exptime)
         case RenameAll(merges=False):
@@ -127,8 +134,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
         case CompleteUpload():
             fields = once, what.name, what.upload, what.revision, len(bytes_in(what)), bytes_in(what)
             return b"%bupload-complete %b %b %d %d\r\n%b" % fields
-        case Revert() | CopyVersion() | MarkDeleted():
-            raise AssertionError(f"only the keeping client sends {what}, and it needs no encoder")
+        case Revert() | CopyVersion() | MarkDeleted() | CheckLease():
+            raise AssertionError(f"only the keeping client and mounts send {what}, and they need no encoder")
         case Read():
             assert not isinstance(what.version, At), "only the keeping client asks for instants"
             return b"read %b" % what.name + (b" %d" % what.version if what.version else b"")

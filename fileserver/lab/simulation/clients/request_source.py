@@ -13,6 +13,7 @@ from fileserver.model.commands import (
     KEEP_EXPTIME,
     Append,
     Cas,
+    CheckIdentity,
     CheckPrefix,
     Copy,
     Delete,
@@ -20,6 +21,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     RequestId,
+    SetAttributes,
     Touch,
     Write,
 )
@@ -112,7 +114,7 @@ class RequestSource:
             first, *others = (self._change(kind, self._any_name()) for kind in (Write, *kinds))
             others_or_folders = [self._folder_command() if self._uses_folders() else each for each in others]
             checks = [CheckPrefix(self._any_prefix(), rng.random() < 0.6)] if self._uses_folders() else []
-            return first, *others_or_folders, *checks
+            return first, *others_or_folders, *checks, *(self._by_identity() if self._uses_folders() else ())
         if self._uses_folders():
             if rng.random() < 0.3:
                 return self._put()
@@ -128,6 +130,13 @@ class RequestSource:
         if kind is Read and load.big and rng.random() < 0.3:
             return ReadRange(name, rng.choice((0, 3, PIECE_BYTES, rng.randrange(300_000))), rng.randrange(200_000))
         return self._operation(kind, name)
+
+    def _by_identity(self) -> tuple[CheckIdentity | SetAttributes, ...]:
+        """Change attributes, mostly on condition that a version which was seen has made the file."""
+        rng = self._rng
+        name, version = self._seen[-1] if self._seen else (self._any_name(), 1)
+        changes = tuple((key, rng.choice((text, "", "other"))) for key, text in self._any_attributes())
+        return (CheckIdentity(name, version), SetAttributes(name, changes))[rng.random() < 0.4 :]
 
     def _put(self) -> Operation:
         """Write a file if its bucket has files, as S3 does."""
