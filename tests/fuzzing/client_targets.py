@@ -110,6 +110,8 @@ def parser_examples() -> list[bytes]:
         b"copy a b\r\nonce me 1 rename a b\r\nrename-all a/ b/\r\ndelete-all a/\r\n",
         b'attributes 10\r\n{"a": "b"}\r\nwrite a 1\r\nx\r\nattributes 2 7\r\n{}\r\nimport-file a 1 0\r\n\r\n',
         b"begin\r\nwrite a 1\r\nx\r\nmore 100\r\n" + b"0123456789" * 10 + b"\r\ntrailer 2\r\n{}\r\ncommit\r\n",
+        b"lease one 9 1 a/\r\nset-locks a 1 one 4\r\nx0-9\r\nlocks one 1\r\ncheck-lease one\r\n",
+        b'attributes 9\r\n{"a": ""}\r\nset-attributes a\r\ncheck-identity a 1\r\nfind 1\r\nexcerpt a 0 9\r\n',
         b"\r\nwrong\r\n",
     )
     return [bytes([len(plan)]) + plan + line for line in lines for plan in (b"", b"\x01", b"\x03\x40")]

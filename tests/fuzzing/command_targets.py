@@ -12,6 +12,8 @@ from fileserver.model import contents
 from fileserver.model.commands import (
     AbortUpload,
     BeginUpload,
+    CheckIdentity,
+    CheckLease,
     Checkpoint,
     CheckPrefix,
     CheckTags,
@@ -40,8 +42,11 @@ from fileserver.model.commands import (
     Revert,
     RevertAll,
     SealStaging,
+    SetAttributes,
     SetBucket,
+    SetLease,
     SetLifecycle,
+    SetLocks,
     SetRule,
     SetTags,
     SetUser,
@@ -53,7 +58,7 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.users import Author
 from fileserver.server.backend import machine
 from fileserver.server.backend.machine import StoreMachine
-from fileserver.store import changes, executor, handlers, kept_handlers, store, writes
+from fileserver.store import changes, executor, handlers, kept_handlers, lock_handlers, lock_table, store, writes
 from fileserver.store import staging_table as uploads
 from fileserver.store.files import file_table
 from fileserver.store.formats import batches, columns, fields, legacy
@@ -134,6 +139,12 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
         propose(SetBucket(b"d/", -1, b"")),
     ),
     (_KEEP, write(b"a"), *map(propose, (SetTags(b"a", -1, b"k=v"), CheckTags(b"a", 1, 0), SetTags(b"a", 1, b"k=w")))),
+    (_KEEP, *map(propose, (SetAttributes(b"a", (("k", "v"), ("l", ""))), Rename(b"a", b"b"), CheckIdentity(b"b", 1)))),
+    (
+        *(propose(SetLease(b"", lease, 10, True)) for lease in (b"one", b"two")),
+        *map(propose, (SetLocks(b"a", 1, b"one", b"s0-5,x7-8"), SetLocks(b"a", 1, b"two", b"c4-5"))),
+        *map(propose, (SetLocks(b"gone", 9, b"two", b"x0-1"), CheckLease(b"one"), SetLease(b"", b"one", 0, False))),
+    ),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 1, b"18,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
@@ -184,7 +195,7 @@ _PREPARATION: Final = encode(write(b"a", b"before"), write(b"due", b"expires", 1
 
 COMMANDS = Target(
     "commands",
-    (batches, legacy, fields, columns, *_STORE, *_KEPT),
+    (batches, legacy, fields, columns, lock_handlers, lock_table, *_STORE, *_KEPT),
     run_commands,
     (BadBatch,),
     _encodings,

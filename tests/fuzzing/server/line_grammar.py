@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, TRANSACTION_COMMANDS_MAX
+from fileserver.model.file_locks import SPANS_MAX
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX, LIFECYCLE_RULES_MAX
@@ -72,6 +73,13 @@ _FIELDS: Final = {
             *(b"{}", b"[]", b"\xff", b"[" * 50_000, rb'{"id":"\ud800","prefix":"\ud800"}'),
         ),
     ),
+    "identity": templates.VERSION,
+    "lease": Field((b"one", b"two"), WORDS),
+    "is-new": Field((b"0", b"1", b"1"), NUMBERS),
+    "spans_content": Field(
+        (b"", b"s0-10", b"x5-6,c9-10"),
+        (*(b"x0-" + number for number in NUMBERS), *(b"x0-1," * (SPANS_MAX + step) + b"s0-1" for step in (-1, 0))),
+    ),
     "upload": Field((b"one", b"two"), WORDS),
     "part": Field((b"1", b"2"), (*NUMBERS, *around(PARTS_MAX))),
     "revision": Field((b"100",), NUMBERS),
@@ -131,6 +139,7 @@ _CONTENTS: Final = {
     "import-end": "backup_content",
     "lifecycle": "lifecycle_content",
     "members": "members_content",
+    "set-locks": "spans_content",
     "upload-complete": "parts_content",
 }
 
@@ -188,6 +197,10 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         "keep {state} * 1 a/\r\ndelete a/1\r\nmark-deleted a/1\r\ndelete-version a/1 {version}\r\nversion a/1 *\r\n",
         "keep 1 0 0\r\n{many_files}delete-all many/\r\npast {at} {count} 1\r\nrevert-all {at}\r\nkeep 0 1 *\r\n",
         "begin\r\nrevert a/1 {version}\r\ncopy-version a/1 {version} {target}\r\nmark-deleted {name}\r\ncommit\r\n",
+        "attributes {numbytes}\r\n{attributes_content}\r\nset-attributes a/1\r\ninfo a/1\r\nexcerpt a/1 0 1\r\n",
+        "begin\r\ncheck-identity a/1 {identity}\r\nset-attributes {name}\r\ncommit\r\nfind {identity}\r\n",
+        "lease one 9 1\r\nset-locks {name} 1 one {numbytes}\r\n{spans_content}\r\nlocks one 1\r\n",
+        "lease two 9 1\r\nset-locks a/1 {identity} two 4\r\nx0-9\r\nbegin\r\ncheck-lease {lease}\r\ncommit\r\n",
         "checkpoint now\r\nstatus\r\ncompare now {other}\r\n",
     ]
     fields = {**_FIELDS, "members_content": _members(server)}
