@@ -13,6 +13,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
+import fileserver.client  # For result types that are loaded late, so that `typing.get_type_hints` finds them.
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
     AnyPath,
@@ -45,10 +46,9 @@ from fileserver.client.transactions import Transaction
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls
     from fileserver.client.locks.contender import Waiters
-    from fileserver.client.locks.lock import LeaderWatch, Lock
+    from fileserver.client.locks.lock import Lock
     from fileserver.client.users import Users
-    from fileserver.client.watches.mirror import Mirror
-    from fileserver.client.watches.watch import Following, Watch
+    from fileserver.client.watches.watch import Following
 
 
 # The methods are spelled out, because editors can't follow a decorator that turns async methods into blocking ones.
@@ -480,7 +480,9 @@ class Client:
         """
         return Transaction(self.session)
 
-    def watch(self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True) -> Watch:
+    def watch(
+        self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True
+    ) -> fileserver.client.Watch:
         """Return an iterator over the changes of files whose names start with a prefix: none missing, none repeated.
 
         It waits for the next change, and switches to another server when its own one fails. It begins after version
@@ -498,7 +500,7 @@ class Client:
         self._watches.add(watch)
         return watch
 
-    def mirror(self, prefix: bytes | str = b"") -> Mirror:
+    def mirror(self, prefix: bytes | str = b"") -> fileserver.client.Mirror:
         """Load the files whose names start with a prefix into a read-only mapping that is kept up to date.
 
         It never shows half of a transaction, and can be read while the cluster is unreachable. Close it, or use it in a
@@ -508,7 +510,9 @@ class Client:
 
         return Mirror(self.session, prefix)
 
-    def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> Lock:
+    def lock(
+        self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
+    ) -> fileserver.client.Lock:
         """Return a context manager that holds a lock, which is a file of this name.
 
         The ``with`` statement waits for the lock, or raises LockHeldError after ``wait_seconds``. It gives a
@@ -522,7 +526,7 @@ class Client:
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
-    ) -> Lock:
+    ) -> fileserver.client.Lock:
         """Return a context manager that waits until this candidate leads, and resigns at its end.
 
         It is a `lock` whose file holds ``value``, such as the candidate's address. Anybody can get that from `leader`
@@ -530,7 +534,7 @@ class Client:
         """
         return self._lock(name, encode_content(value), lease_seconds, wait_seconds)
 
-    def watch_leader(self, name: bytes | str) -> LeaderWatch:
+    def watch_leader(self, name: bytes | str) -> fileserver.client.LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""
         from fileserver.client.locks.election import Observer  # noqa: PLC0415 - it takes time, and few need it
         from fileserver.client.locks.lock import LeaderWatch  # noqa: PLC0415 - likewise

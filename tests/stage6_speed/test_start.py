@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from typing import get_type_hints
 
 import pytest
 
@@ -88,3 +89,9 @@ def test_a_package_has_the_names_that_it_loads_late(package: object) -> None:
     assert {*names} <= {*dir(package)}
     assert all(hasattr(package, name) for name in names)
     assert not hasattr(package, "Watcher")
+
+
+def test_the_types_of_results_that_are_loaded_late_can_be_inspected() -> None:
+    methods = Client.lock, Client.election, Client.watch, Client.mirror, Client.watch_leader
+    expected = [client.Lock, client.Lock, client.Watch, client.Mirror, client.LeaderWatch]
+    assert [get_type_hints(each)["return"] for each in methods] == expected
