@@ -34,7 +34,7 @@ TRANSACTION_COMMANDS_MAX: Final = 1000
 BY_PREFIX_FILES_MAX: Final = 5000
 """The most files that one proposal can rename or delete by prefix. The server does nothing else meanwhile."""
 ZEROS_MAX: Final = 16 << 30
-"""The most zeros that one proposal can add to files. That is enough for the largest file."""
+"""The most zeros that one command can add to a file. That is enough for the largest file."""
 PREFIXES_MAX: Final = 10
 """The most commands of one proposal that work on a prefix."""
 STEPS_MAX: Final = 500_000
@@ -628,6 +628,17 @@ class RemoveDue:
     upload: bytes = b""
 
 
+@command(61, "compact", since=3)
+class Compact:
+    """Replace pieces of a file by equal content (:mod:`fileserver.store.compaction`). The file keeps its version."""
+
+    name: Name
+    start: int
+    sources: bytes
+    """Describes the pieces from which the content was read."""
+    content: Content
+
+
 @command(20, "upload")
 class StagePiece:
     """Add the next piece to a staging. Staging numbers belong to the proposing server's session."""
@@ -741,6 +752,7 @@ Command: TypeAlias = (
     | ForgetContent
     | ForgetDeleted
     | RemoveDue
+    | Compact
     | StagePiece
     | StageBlob
     | SealStaging

@@ -75,14 +75,14 @@ def size_of(content: Content) -> int:
 
 
 def memory_of(rope: Rope) -> int:
-    """Estimate the memory that a rope takes beside its blobs. Loose pieces between extents are short and rare."""
+    """Estimate the memory that a rope takes beside its blobs. Loose pieces between its ends are left out."""
     first_bytes = len(rope[0]) if type(rope[0]) is bytes else 0
     last_bytes = len(rope[-1]) if type(rope[-1]) is bytes and len(rope) > 1 else 0
     return _EXTENT_MEMORY_BYTES * len(rope) + first_bytes + last_bytes
 
 
 def unused_bytes(pieces: Iterable[Piece]) -> int:
-    """Return how much of their blobs some pieces keep on disk without using it. Only copies of ranges do so."""
+    """Return how much of their blobs some pieces keep on disk without using it. Patches and copies of ranges do."""
     partial = [each for each in pieces if type(each) is Extent and each.end - each.start < each.blob.id.size]
     return max(sum(blob_id.size for blob_id in {each.blob.id for each in partial}) - sum(map(len, partial)), 0)
 

@@ -43,6 +43,7 @@ SEPARATE_LARGE_SINCE: Final = 3
 BOUNDED_WORK_SINCE: Final = 3
 ORIGINS_SINCE: Final = 3
 """Files keep their identities, and have the dates of their renames."""
+EDITS_SINCE: Final = 3
 BLOB_COLUMNS_SINCE: Final = 3
 STAGING_DEADLINES_SINCE: Final = 3
 BLOBS_BESIDE_LOG_SINCE: Final = 3

@@ -23,6 +23,7 @@ from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.status import versions_of
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
+from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.answer_times import AnswerTimes
@@ -211,6 +212,7 @@ async def serve_alone(
         async with stop_in_order() as stop_requested, trio.open_nursery() as nursery:
             nursery.start_soon(backend.memory.watch, backend.store)
             nursery.start_soon(backend.pruner(_sleep).run)
+            nursery.start_soon(Compactor(service, trio.Event, _sleep, lambda: True).run)
             await nursery.start(clients.run)
             nursery.start_soon(clients.run_loop, backend.turn, backend.deadline_us)
             _log.info("serving alone", extra={"host": host, "port": port})

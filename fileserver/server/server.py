@@ -43,6 +43,7 @@ from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.http.gateway_process import GatewayProcess
 from fileserver.server.monitoring.metrics import Metrics
+from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.free_memory import usable_bytes
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
@@ -174,6 +175,7 @@ async def serve(
                 backend.watch,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
                 pruner_for(store, node, runtime, backend.clock_us, _date_us).run,
+                Compactor(service, runtime.signal, runtime.sleep, lambda: node.raft.is_leader).run,
                 gateway.run,
                 encryption.follow_files,
             ):

@@ -14,19 +14,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from heapq import merge
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, is_blob
+from fileserver.model.blobs import BLOB_BYTES_MAX, Extent, is_blob
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, ZEROS_MAX, StageBlob
 from fileserver.model.contents import (
+    PIECE_BYTES,
     Content,
-    as_content,
     join_all,
     join_contents,
     pieces_of,
     size_of,
-    slice_of,
-    unused_bytes,
 )
 from fileserver.model.errors import (
     DENIED,
@@ -56,11 +54,13 @@ from fileserver.model.files import (
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
-from fileserver.model.versions import BOUNDED_WORK_SINCE, ORIGINS_SINCE
+from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.files.layout import Layout
 from fileserver.store.files.stored_file import as_file
 from fileserver.store.kept.past import Past
+from fileserver.store.kept.undo import Range, undo_record
 from fileserver.store.kept.version_table import Change
 from fileserver.store.multipart_table import UploadChange, growth_of, unused_growth_of
 from fileserver.store.refused import Refused
@@ -68,6 +68,11 @@ from fileserver.store.staging_table import StagingTable
 from fileserver.store.state import State
 from fileserver.store.users import UserTable
 
+PATCHED_PIECES_MAX: Final = 30_000
+"""With this many pieces more than its size explains, a file takes no patches until it has been compacted."""
+_ZERO_EXTENTS_MAX: Final = 1024
+"""A longer gap is made of a large blob of zeros instead of a small one."""
+_COPIED_PIECES_PER_STEP: Final = 64
 _STEPS_PER_NAME: Final = 3
 _STEPS_PER_ATTRIBUTE: Final = 2
 _LIGHT_STEPS_MAX: Final = 100
@@ -82,13 +87,26 @@ _Source: TypeAlias = tuple[Name, File, bool]
 """The name and the file whose content a copy or a rename shares, and whether the command replaces or removes it."""
 
 
+class _Edit(NamedTuple):
+    """What a patch or a truncation has done to the old content."""
+
+    changed: Range
+    """What it has overwritten or cut off."""
+    copied_bytes: int
+    """The loose pieces that it has touched, and so replaced by copies."""
+    freed_bytes: int
+    """See `Layout.freed_by`."""
+
+
 class Changes:
     """The uncommitted changes of one proposal. The methods raise `Refused`."""
 
     __slots__ = (
         "_client",
+        "_edits",
         "_effects",
         "_is_staging_lost",
+        "_layouts",
         "_overlay",
         "_reverts",
         "_selected",
@@ -96,9 +114,9 @@ class Changes:
         "_sources",
         "_state",
         "_steps",
-        "_unused",
         "_upload_change",
         "_version",
+        "_zeros",
         "rights",
         "session",
     )
@@ -113,7 +131,9 @@ class Changes:
         self._overlay: dict[Name, File | None] = {}
         self._reverts = self._selections = self._selected = self._steps = 0
         self._sources: dict[int, _Source] = {}  # By the new version.
-        self._unused: dict[int, int] = {}  # The unused bytes of new versions that have extents.
+        self._layouts: dict[int, Layout] = {}  # By the id of new content.
+        self._edits: dict[int, _Edit] = {}  # By the new version.
+        self._zeros: dict[int, Extent] = {}  # By size.
         self._effects: list[_Effect] = []
         self._upload_change: UploadChange | None = None
 
@@ -176,7 +196,7 @@ class Changes:
         if type(content) is tuple:
             self.spend(len(content))
             content = self._state.sealer.seal(content)
-            self._unused[self._version + 1] = unused_bytes(pieces_of(content))
+            self._note_layout(Layout.of(content))
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
         self._add(_WRITE, name, old, new)
         return new
@@ -219,8 +239,8 @@ class Changes:
         return self._link(name, file, target, moved, is_moved=True)
 
     def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
-        if type(new.content) is tuple:
-            self._unused[new.version] = self._unused_in(name, file)
+        if type(new.content) is tuple and (layout := self._known_layout(name, file)):
+            self._note_layout(layout)
         self._add(_WRITE, target, self.open(target), new)
         if self._state.history.runs.separates_large:
             self._sources[new.version] = name, file, is_moved
@@ -230,26 +250,54 @@ class Changes:
         """Add content to the end of a file, or create it, and return it. Attributes are dropped as by `put`."""
         old = self.open(name)
         self.spend(len(pieces_of(old.content)) if old else 0)
-        whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
-        if type(whole) is tuple and (type(content) is tuple or self._unused_in(name, old)):
-            self._unused[self._version + 1] = unused_bytes(whole)
+        if old is not None and self._is_patched(old.content):  # Sealing would make a blob of each patch.
+            whole = self._splice(self._layout_of(name, old), old.size, old.size, content).content
+        else:
+            whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
+            if type(whole) is tuple and (type(content) is tuple or (old and self._known_layout(name, old))):
+                self._note_layout(Layout.of(whole))
         size = (old.size if old else 0) + size_of(content)
         new = File(self._version + 1, deadline_us, size, whole, self.edited(old, attributes), self._state.date_us)
         self._add(_APPEND, name, old, new)
         return new
 
+    def _is_patched(self, content: Content) -> bool:
+        is_rope = type(content) is tuple and self._state.cluster_version >= EDITS_SINCE
+        return is_rope and bytes in map(type, pieces_of(content)[1:-1])
+
     def edit(self, name: Name, offset: int, content: Content, size: int, attributes: Attributes) -> File:
         """Put content at an offset of a file, which must exist, and give the file a size. A gap gets zeros."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        gap = max(offset - old.size, 0)
-        if gap > ZEROS_MAX:
+        before, until = self._layout_of(name, old), offset + size_of(content)
+        if len(before.pieces) > PATCHED_PIECES_MAX + old.size // PIECE_BYTES and content:
+            raise Refused(OVERLOADED)
+        self.spend(len(before.pieces) // _COPIED_PIECES_PER_STEP)
+        start, end = min(offset, old.size), old.size if until >= size else until
+        after = self._splice(before, start, end, join_all((self._zeros_of(offset - start), content)))
+        touched = before.pieces[slice(*before.places(max(start - 1, 0), end + 1))]
+        copied_bytes = sum([len(piece) for piece in touched if type(piece) is bytes])
+        new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us)
+        self._edits[new.version] = _Edit((start, end), copied_bytes, before.freed_by(after))
+        self._add(_APPEND if content and offset == old.size else _WRITE, name, old, new)
+        return new
+
+    def _splice(self, layout: Layout, start: int, end: int, content: Content) -> Layout:
+        layout = layout.spliced(start, end, content, self._state.sealer.seal_all)
+        self._note_layout(layout)
+        return layout
+
+    def _zeros_of(self, count: int) -> Content:
+        """Return zeros. Long gaps repeat one blob, which all commands of the proposal share."""
+        if count <= PIECE_BYTES:
+            return bytes(count)
+        if count > ZEROS_MAX:
             raise Refused(Invalid(Reason.TOO_MUCH_WORK))
-        count, rest = divmod(gap, BLOB_BYTES_MAX)
-        zeros = (*self._state.sealer.seal_all([bytes(BLOB_BYTES_MAX)]),) * count if count else b""
-        before, after = slice_of(old.content, 0, offset), slice_of(old.content, offset + size_of(content), size)
-        whole = join_all((before, zeros, as_content(bytes(rest)), content, after))
-        return self.write(name, whole, old.deadline_us, attributes)
+        size = PIECE_BYTES if count <= _ZERO_EXTENTS_MAX * PIECE_BYTES else BLOB_BYTES_MAX
+        self.spend(count // size)
+        if size not in self._zeros:
+            (self._zeros[size],) = self._state.sealer.seal_all([bytes(PIECE_BYTES)] * (size // PIECE_BYTES))
+        return join_all(((self._zeros[size],) * (count // size), (self._zeros[size][: count % size],)))
 
     def update(self, name: Name, deadline_us: int, attributes: Attributes) -> None:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
@@ -302,7 +350,7 @@ class Changes:
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
             self.spend(len(new.content))
-            self._unused[new.version] = unused_bytes(new.content)
+            self._note_layout(Layout.of(new.content))
         return new
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
@@ -330,22 +378,47 @@ class Changes:
         else:
             attributes = with_origin(file.attributes, renamed_us=state.date_us)
             new = file._replace(version=state.version + 1, attributes=attributes)
-            self._unused[new.version] = unused_bytes(pieces_of(new.content))
+            self._note_layout(Layout.of(new.content))
             self._record((_WRITE, name, state.table.get(name), new), 0, 0)
         self._version = state.version
         return state.version
 
-    def _changes(self) -> Iterator[Change]:
-        """Yield the effects that take a version. Call this before the table changes."""
+    def _changes(self) -> list[Change]:
+        """Return the effects that take a version. Call this before the table changes.
+
+        A patch joins the change of its file before it, so that no rule keeps a database in the middle of a commit.
+        """
         state = self._state
         version = state.version
         common = version + 1, state.date_us, state.clock_us, self._client
-        has_unused = self._unused or state.table.unused
+        has_unused = self._layouts or state.table.unused
+        changes: dict[int, Change] = {}
+        edits: dict[int, list[_Edit] | None] = {}  # All that make up a change; None if it includes a write.
         for kind, name, old, new in self._effects:
-            if kind is not None:
-                version += 1
-                old_unused = self._unused_in(name, old) if has_unused else 0
-                yield Change._make((name, old, new, version, *common, kind is _APPEND, old_unused))
+            if kind is None:
+                continue
+            version += 1
+            old_unused = self._unused_in(name, old) if has_unused else 0
+            changes[version] = Change._make((name, old, new, version, *common, kind is _APPEND, old_unused, None, 0))
+            if old is not None and (edit := self._edits.get(version)):
+                earlier = changes.pop(old.version, None)
+                own = edits.pop(old.version, [] if earlier is None or earlier.is_append else None)
+                edits[version] = None if own is None else [*own, edit]
+                if earlier is not None:
+                    changes[version] = earlier._replace(
+                        new=new, version=version, is_append=earlier.is_append and kind is _APPEND
+                    )
+        for version, own in edits.items():
+            if own is not None:
+                changes[version] = self._with_undo(changes[version], own)
+        return [*changes.values()]
+
+    def _with_undo(self, change: Change, edits: list[_Edit]) -> Change:
+        name, old, kept = change.name, change.old, self._state.kept
+        if old is None or change.is_append or not kept.rules.in_force(name) or not kept.takes_record(name):
+            return change
+        undo = undo_record(self._layout_of(name, old), [edit.changed for edit in edits])
+        return change._replace(undo=undo, freed_bytes=sum(edit.freed_bytes for edit in edits))
 
     # The overlay
 
@@ -361,12 +434,20 @@ class Changes:
     def _lookup(self, name: Name) -> File | None:
         return self._overlay[name] if name in self._overlay else self._state.table.get(name)
 
+    def _known_layout(self, name: Name, file: File) -> Layout | None:
+        """Return the layout of a file without going through its pieces. If there is none, the file wastes nothing."""
+        layout = self._layouts.get(id(file.content)) or self._state.table.layouts.get(name)
+        return layout if layout is not None and layout.content is file.content else None
+
+    def _layout_of(self, name: Name, file: File) -> Layout:
+        return self._known_layout(name, file) or Layout.of(file.content)
+
+    def _note_layout(self, layout: Layout) -> None:
+        self._layouts[id(layout.content)] = layout
+
     def _unused_in(self, name: Name, file: File | None) -> int:
-        """Return a file's `unused_bytes` without going through its pieces."""
-        if file is None:
-            return 0
-        is_new = file.version > self._state.version
-        return self._unused.get(file.version, 0) if is_new else self._state.table.unused.get(name, 0)
+        layout = None if file is None else self._known_layout(name, file)
+        return 0 if layout is None else layout.unused_bytes
 
     def _add(self, kind: EventKind | None, name: Name, old: File | None, new: File | None) -> None:
         if new is not None and len(new.attributes) > FEW_ATTRIBUTES:
@@ -404,7 +485,7 @@ class Changes:
         """Make the changes of files visible, unless they exceed a quota together."""
         state = self._state
         history = state.history
-        changes = [*self._changes()] if state.kept.rules.by_prefix else ()
+        changes = self._changes() if state.kept.rules.by_prefix else ()
         if state.table.quotas.by_prefix:
             self._check_quotas(changes)
         if changes:
@@ -426,7 +507,7 @@ class Changes:
             (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
             for _, name, old, new in effects
         ]
-        if quotas.counts_unused and (self._unused or state.table.unused):
+        if quotas.counts_unused and (self._layouts or state.table.unused):
             unused = self._unused_in
             growth += [(name, unused(name, new) - unused(name, old), 0) for _, name, old, new in effects]
         if changes:
@@ -477,7 +558,8 @@ class Changes:
         kind, name, old, new = effect
         state = self._state
         history = state.history
-        if old is not None and kind is not None and kind is not _APPEND:
+        own_bytes = self._own_bytes(old, new) if self._edits and kind is _WRITE else None
+        if old is not None and kind is not None and kind is not _APPEND and own_bytes is None:
             history.add_replaced(name, old, old_run)
         if new is None:
             if old is not None:
@@ -486,14 +568,23 @@ class Changes:
         else:
             state.table.put(name, new)
             if kind is not None and type(new.content) is tuple:
-                state.table.set_unused(name, self._unused.get(new.version, 0))
-            if new_run is not None:
+                state.table.set_layout(name, self._known_layout(name, new))
+            if old is not None and own_bytes is not None:
+                history.add_edit(name, old, new, own_bytes, state.clock_us, self._client)
+            elif new_run is not None:
                 history.add_link(name, new, state.clock_us, self._client, new_run)
             elif kind is _WRITE:
                 history.add_write(name, new, state.clock_us, self._client)
             elif kind is _APPEND:
                 history.add_append(name, new, old.size if old else 0, state.clock_us, self._client)
         state.version += kind is not None
+
+    def _own_bytes(self, old: File | None, new: File | None) -> int | None:
+        """Return what only the old version holds after an edit; None for any change that keeps nothing of it."""
+        edit = None if new is None else self._edits.get(new.version)
+        if old is None or edit is None or edit.changed == (0, old.size):
+            return None
+        return max(edit.changed[1] - edit.changed[0], edit.copied_bytes) + edit.freed_bytes
 
     # Multipart uploads. A proposal can change one, which bounds its work.
 

@@ -24,6 +24,7 @@ from fileserver.model.commands import (
     CheckPrefix,
     CheckTags,
     Command,
+    Compact,
     CompleteUpload,
     Copy,
     CopyPart,
@@ -94,6 +95,7 @@ from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
 from fileserver.store.changes import Changes
 from fileserver.store.checkpoint import CheckpointState
+from fileserver.store.compaction import compact
 from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
 from fileserver.store.kept.dump_view import DumpView
 from fileserver.store.kept_handlers import handle_kept
@@ -216,6 +218,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             _checkpoint(command, changes.administer())
         case ReportDigest():
             _report_digest(command, changes.checkpoint)
+        case Compact():
+            compact(command, changes.administer())
         case ForgetContent():
             changes.forget_content(command.last_version)
         case ForgetDeleted():

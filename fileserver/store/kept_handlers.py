@@ -29,7 +29,8 @@ from fileserver.model.s3.buckets import is_bucket
 from fileserver.store.changes import Changes
 from fileserver.store.kept.due import Due
 from fileserver.store.kept.dump_view import is_complete, row_from
-from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.kept.undo import needed_bytes
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 
@@ -253,10 +254,10 @@ def _import_version(command: ImportVersion, state: State) -> None:
 
 
 def _can_supply(following: Row | None, row: Row) -> bool:
-    """Return whether a row is the append that has replaced another, rather than one that follows lost content."""
+    """Return whether a row is the append or patch that has replaced another, rather than one that follows lost content."""
     return (
         following is not None
         and following.flags & (KEPT | HAS_CONTENT) != 0
         and (following.since == row.until or following.id != following.version)
-        and following.size >= row.size
+        and following.size >= (needed_bytes(row.content, row.size) if row.flags & EDITED else row.size)
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from fileserver.model.commands import Cas, ImportFile, ImportVersion, Patch, PutPart, Write
+from fileserver.model.commands import Cas, Compact, ImportFile, ImportVersion, Patch, PutPart, Write
 from fileserver.model.files import Name
 from fileserver.model.users import Author
 from fileserver.server.service.piece_queue import FileCommand
@@ -28,7 +28,7 @@ def exceeds_quota(
     Given the session and number of its ``staging``, count what other uploads have reserved too. The rest of a
     transaction may still delete other files, so there only content counts that wouldn't fit even then.
     """
-    if isinstance(command, ImportFile | ImportVersion):
+    if isinstance(command, ImportFile | ImportVersion | Compact):
         return False
     for quota in store.table.quotas.applying_to(command.name):
         needed = size + (0 if staging is None else _reserved_bytes(store, quota.prefix, command.name, staging))

@@ -11,6 +11,7 @@ from fileserver.model.commands import (
     Append,
     Cas,
     Command,
+    Compact,
     Extend,
     ImportFile,
     ImportVersion,
@@ -27,8 +28,11 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES, loaded_pieces
 from fileserver.model.values import replace
 from fileserver.server.service.staging_memory import StagingMemory
+from fileserver.store.kept.dump_view import has_undo_record
 
-FileCommand: TypeAlias = Write | Cas | Append | Patch | Extend | Prepend | PutPart | ImportFile | ImportVersion
+FileCommand: TypeAlias = (
+    Write | Cas | Append | Patch | Compact | Extend | Prepend | PutPart | ImportFile | ImportVersion
+)
 """The commands whose content becomes part of a file. The store has to read that of the others."""
 _SHORT_CHUNK_BYTES: Final = 4096
 """Shorter chunks are joined at once: a list of single bytes would take many times their size."""
@@ -113,7 +117,8 @@ class PieceQueue:
     def _cut(self, *, is_last: bool) -> None:
         data, pieces, size = b"".join(self._chunks), self.pieces, self.sizes[-1]
         self._chunks, self._chunks_bytes = [], 0
-        if self._command is not None and size > PIECE_BYTES:
+        is_record = isinstance(self._command, ImportVersion) and has_undo_record(self._command.details)
+        if self._command is not None and size > PIECE_BYTES and not (is_record and not self.loose_bytes):
             self.sealable_bytes += len(data)
             pieces.append(QueuedPiece(data, self._command, max(size, self._announced_size), is_last))
             return
@@ -185,7 +190,7 @@ class PiecePipeline:
         self.unsealed, self.unsealed_bytes, self.are_in_store = [], 0, True
         self.travelling_bytes += size
         self.in_flight.append(Step(last._replace(data=b""), blocks=blocks))
-        reserved_bytes = last.size if reserves else 0
+        reserved_bytes = last.size if reserves and not isinstance(last.command, Compact) else 0
         return Proposal((StageBlob(self.number, size, checksum_of(blocks), last.command.name, reserved_bytes),))
 
     def end_travel(self, size_bytes: int) -> None:

@@ -29,7 +29,7 @@ from fileserver.model.answers import (
     Users,
 )
 from fileserver.model.blobs import Extent, Location
-from fileserver.model.contents import pieces_of, slice_of
+from fileserver.model.contents import Content, pieces_of
 from fileserver.model.errors import IMPORTING, LEASE_LOST, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name, renamed_us_of
@@ -116,7 +116,7 @@ class Reader:
                 found = self.read(caller, query.name, query.version, "read")
                 if not isinstance(found, Contents):
                     return found
-                content = slice_of(found.file.content, query.start, query.start + query.length)
+                content = self._range_of(found.file, query)
                 file = self._dated(query.name, found.file)
                 return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity)
             case Locate():
@@ -236,11 +236,14 @@ class Reader:
             return NOT_FOUND
         return FoundVersion(version._replace(file=self._store.dated(version.file)), self._backend.clock_us())
 
+    def _range_of(self, file: File, query: ReadRange | Locate) -> Content:
+        return self._store.table.slice(query.name, file.content, query.start, query.start + query.length)
+
     def _locate(self, caller: Caller, query: Locate) -> Locations | Error | None:
         found = self.read(caller, query.name, query.version, "read")
         if not isinstance(found, Contents):
             return found
-        pieces = pieces_of(slice_of(found.file.content, query.start, query.start + query.length))[:_LOCATED_MAX]
+        pieces = pieces_of(self._range_of(found.file, query))[:_LOCATED_MAX]
         placed = zip(accumulate(map(len, pieces), initial=query.start), pieces, strict=False)
         return Locations([Location(at, it.blob.id, it.start, it.end) for at, it in placed if isinstance(it, Extent)])
 

@@ -21,6 +21,7 @@ from fileserver.model.commands import (
     CopyPart,
     DeleteAll,
     Extend,
+    Patch,
     Prepend,
     Proposal,
     Purge,
@@ -32,6 +33,7 @@ from fileserver.model.commands import (
     SetBucket,
     SetLifecycle,
     SetRule,
+    Truncate,
     Write,
     content_in,
 )
@@ -66,6 +68,8 @@ _SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule
 """How many files or pieces these commands touch is only known when they are applied."""
 _BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename, SetAttributes)
 _PIECES_PER_COST: Final = 5
+_COPIED_PIECES_PER_COST: Final = 100
+"""A patch only copies the references to them."""
 
 
 class Service:
@@ -201,6 +205,8 @@ class Service:
         if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
             pieces = 0 if isinstance(command, Copy | Rename | SetAttributes) else len(pieces_of(file.content))
             return pieces // _PIECES_PER_COST + len(file.attributes)
+        if isinstance(command, Patch | Truncate) and (file := self.store.lookup(command.name)):
+            return len(pieces_of(file.content)) // _COPIED_PIECES_PER_COST + len(file.attributes)
         return 0
 
     def count_request(self, caller: Caller) -> Error | None:

@@ -20,7 +20,7 @@ from zlib import crc32
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import PIECE_BYTES, Content, memory_of, pieces_of, unused_bytes
+from fileserver.model.contents import PIECE_BYTES, Content, memory_of, slice_of
 from fileserver.model.files import (
     FLAGS_ATTRIBUTE,
     FLAGS_MAX,
@@ -32,6 +32,7 @@ from fileserver.model.files import (
     identity_of,
 )
 from fileserver.model.quotas import Quota
+from fileserver.store.files.layout import Layout
 from fileserver.store.files.path_index import PathIndex
 from fileserver.store.files.quota_table import QuotaTable
 from fileserver.store.files.stored_file import NO_FILE, StoredFile, as_file, size_in
@@ -102,6 +103,12 @@ class FileTable:
     """The memory that large files take beside their blobs, above all for what was last appended."""
     unused: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
+    layouts: dict[Name, Layout] = attrs.field(factory=dict, init=False)
+    """Those of the files that have unused or enclosed bytes."""
+    reshaped: dict[Name, None] = attrs.field(factory=dict, init=False)
+    """The names whose layouts have changed. It isn't replicated: the compactor removes what it has looked at."""
+    _loaded_layouts: dict[int, Layout] = attrs.field(factory=dict, init=False)
+    """By the id of the content, which copies share."""
     digest: int = attrs.field(default=0, init=False)
     _by_identity: dict[int, Name] = attrs.field(factory=dict, init=False)
     """The files whose identity isn't their version. Files that are only ever written cost no entry."""
@@ -180,8 +187,8 @@ class FileTable:
             self.large_bytes += _if_large(size) - _if_large(old_size)
         if type(content) is tuple or type(old_content) is tuple:
             self.rope_bytes += _memory_if_rope(content) - _memory_if_rope(old_content)
-            if name in self.unused and type(content) is bytes:
-                self.set_unused(name, 0)
+            if name in self.layouts and type(content) is bytes:
+                self.set_layout(name, None)
         self.digest += version - old_version
         if attributes == old_attributes:
             attributes = old_attributes
@@ -189,12 +196,24 @@ class FileTable:
             attributes = self._replace_attributes(name, old_attributes, attributes)
         self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
 
-    def set_unused(self, name: Name, size: int) -> None:
-        """Note the unused bytes of a file's new content. Content without extents resets them by itself."""
-        growth = size - self.unused.pop(name, 0)
-        if size:
-            self.unused[name] = size
-        self.quotas.add_unused(name, growth)
+    def set_layout(self, name: Name, layout: Layout | None) -> None:
+        """Note the layout of a file's new content; None if it wastes nothing. Short content resets it by itself."""
+        if (old := self.layouts.pop(name, None)) is not None:
+            self.rope_bytes -= old.enclosed_bytes
+        unused_bytes, enclosed_bytes = (0, 0) if layout is None else (layout.unused_bytes, layout.enclosed_bytes)
+        self.quotas.add_unused(name, unused_bytes - self.unused.pop(name, 0))
+        if unused_bytes:
+            self.unused[name] = unused_bytes
+        if layout is not None and (unused_bytes or enclosed_bytes):
+            self.layouts[name], self.reshaped[name] = layout, None
+            self.rope_bytes += enclosed_bytes
+        else:
+            self.reshaped.pop(name, None)
+
+    def slice(self, name: Name, content: Content, start: int, end: int) -> Content:
+        """Return some bytes of any version of a file, without searching all pieces of a patched current one."""
+        layout = self.layouts.get(name)
+        return layout.slice(start, end) if layout and layout.content is content else slice_of(content, start, end)
 
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
         """Update the digest and the index, and return the new attributes in the form to store."""
@@ -345,9 +364,11 @@ class FileTable:
         self.by_path.load(names)
         self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(()), dates), strict=True))
 
-    def load_unused(self, name: Name, content: Content) -> None:
-        """Note the unused bytes of a file from a snapshot."""
-        self.set_unused(name, unused_bytes(pieces_of(content)))
+    def load_layout(self, name: Name, content: Content) -> None:
+        """Note the layout of a file from a snapshot."""
+        self.set_layout(name, self._loaded_layouts.get(id(content)) or Layout.of(content))
+        if name in self.layouts:
+            self._loaded_layouts[id(content)] = self.layouts[name]
 
     def load_attributes(self, name: Name, attributes: Attributes) -> None:
         """Add attributes from a snapshot. Raises KeyError if there is no such file."""
@@ -357,3 +378,4 @@ class FileTable:
         """Sort the names, which takes much longer if done chunk by chunk."""
         self.names.update(self.files)
         self.by_path.finish_loading()
+        self._loaded_layouts.clear()

@@ -15,6 +15,8 @@ Theory of operation
       known.
     * Large content that no file has any more. The run that has ended first goes first, and its changes stay.
 
+    What patches have replaced has a third, smaller budget, so that a busy database displaces neither.
+
     Content that exceeds a budget by itself isn't kept at all. All of this follows from the log alone, so it is the same
     on every server.
 
@@ -44,10 +46,10 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.model.contents import PIECE_BYTES, Content, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, pieces_of, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
-from fileserver.store.files.runs import Run, RunTable
+from fileserver.store.files.runs import PIECE_BYTES_MIN, Run, RunTable
 from fileserver.store.files.stored_file import StoredFile
 from fileserver.store.files.transaction_spans import TransactionSpans
 
@@ -56,6 +58,8 @@ CHANGES_MIN: Final = 1000
 CHANGE_BYTES: Final = 150
 """What a change takes besides its content, about."""
 GRACE_US: Final = 5_000_000
+EDITED_SHARE: Final = 8
+"""The budget for what patches have replaced is this part of the limit."""
 WRITES_MAX: Final = 256
 """The most changes in one row."""
 ROWS_DROPPED: Final = 256
@@ -155,7 +159,7 @@ class History:
     @property
     def size_bytes(self) -> int:
         """About what the whole history takes. Replaced content is mostly that of earlier changes."""
-        return max(self.kept_bytes, self.replaced_bytes) + self.runs.large_bytes
+        return max(self.kept_bytes, self.replaced_bytes) + self.runs.large_bytes + self.runs.edited_bytes
 
     # Recording. Each method gives the change the next version.
 
@@ -301,6 +305,28 @@ class History:
             runs.replace(run, runs.by_number[run]._replace(content=file.content, start=file.size, end=file.size))
         self._add((int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client))
 
+    def add_edit(self, name: Name, old: File, new: File, own_bytes: int, clock_us: int, client: bytes) -> None:
+        """Add a change that has kept some of a file's content. Only the old version holds ``own_bytes``."""
+        own_bytes += PIECE_BYTES_MIN * len(pieces_of(old.content))
+        if own_bytes > self.limit_bytes // EDITED_SHARE:
+            self.add_replaced(name, old)
+            self.add_write(name, new, clock_us, client)
+            return
+        runs, number = self.runs, self.detach(name, old)
+        self.add_replaced(name, old, number)
+        self.add_link(name, new, clock_us, client)
+        ended = runs.by_number[number]._replace(name=None, successor=runs.current[name], own_bytes=own_bytes)
+        runs.replace(number, ended)
+
+    def note_compacted(self, name: Name, content: Content, freed_bytes: int) -> None:
+        """Share a file's content again after it was replaced by equal content. Earlier versions hold what is freed."""
+        runs = self.runs
+        if (number := runs.current.get(name)) is not None:
+            runs.replace(number, runs.by_number[number]._replace(content=content))
+            if (earlier := runs.predecessors.get(number)) is not None:
+                run = runs.by_number[earlier]
+                runs.replace(earlier, run._replace(own_bytes=run.own_bytes + freed_bytes))
+
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
         """Add a deletion or an expiry."""
         self._end_run(name)
@@ -370,6 +396,8 @@ class History:
         runs = self.runs
         if runs.large_bytes:
             runs.trim_large(self.limit_bytes, last_version)
+        if runs.edited_bytes:
+            runs.trim_edited(self.limit_bytes // EDITED_SHARE)
         rows, replaced = self.rows, self._replaced
         while (
             self._rows_bytes + runs.small_bytes > self.limit_bytes

@@ -6,6 +6,9 @@ looked like after any of these changes is a prefix of it.
 
 A run with small content costs what was appended. Once it has ended, the rest counts as replaced content. A run with
 large content costs nothing until it has ended, and then counts separately.
+
+A patch ends a run too, but the next run shares most of the content. So an *edited* run costs only what its successor
+lacks, counts separately as well, and goes at the latest together with that successor.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from sortedcontainers import SortedList
 from fileserver.model.contents import Content, pieces_of, slice_from_end
 from fileserver.model.files import Name
 
-_PIECE_BYTES_MIN: Final = 64
+PIECE_BYTES_MIN: Final = 64
 """What a piece costs at least, so that tiny ones can't fill the memory and the snapshots."""
 
 
@@ -33,6 +36,10 @@ class Run(NamedTuple):
     """The last change that refers to the run."""
     name: Name | None
     """The file that has this content; None if the run has ended."""
+    successor: int = 0
+    """The next run, if an edit has ended this one."""
+    own_bytes: int = 0
+    """What an edited run costs."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -50,6 +57,11 @@ class RunTable:
     large_bytes: int = 0
     _ended_large: SortedList = attrs.field(factory=SortedList)
     """The last version and the number of each ended run with large content."""
+    edited_bytes: int = 0
+    _edited: SortedList = attrs.field(factory=SortedList)
+    """The same for edited runs, which are not among the former."""
+    predecessors: dict[int, int] = attrs.field(factory=dict)
+    """The edited runs by their successors."""
 
     def is_large(self, content: Content) -> bool:
         """Return whether content counts as large. A short extent does, because it keeps its whole blob."""
@@ -84,17 +96,19 @@ class RunTable:
 
     def refer_to(self, number: int, version: int, name: Name | None = None) -> None:
         """Note that a change refers to a run that hasn't ended, and perhaps gives it to another file."""
-        content, start, end, _, owner = self.by_number[number]
+        content, start, end, _, owner, _, _ = self.by_number[number]
         self.by_number[number] = Run(content, start, end, version, owner if name is None else name)
         if name is not None:
             self.current[name] = number
 
     def remove(self, number: int) -> None:
-        """Drop a run."""
-        run = self.by_number.pop(number)
-        self._count(number, run, -1)
-        if run.name is not None:
-            del self.current[run.name]
+        """Drop a run, and the edited runs before it."""
+        while number:
+            run = self.by_number.pop(number)
+            self._count(number, run, -1)
+            if run.name is not None:
+                del self.current[run.name]
+            number = self.predecessors.get(number, 0)
 
     def release(self, number: int, version: int, end: int = 0) -> None:
         """Note that a change has left the history, which referred to a run and had its content up to ``end``."""
@@ -109,15 +123,33 @@ class RunTable:
         while self.large_bytes and (self.large_bytes > limit_bytes or self._ended_large[0][0] <= last_version):
             self.remove(self._ended_large[0][1])
 
+    def trim_edited(self, limit_bytes: int) -> None:
+        """Drop the edited runs that have ended first, down to a limit."""
+        while self.edited_bytes > limit_bytes:
+            self.remove(self._edited[0][1])
+
     def copy(self) -> RunTable:
         """Return a copy that shares the content."""
         return attrs.evolve(
-            self, by_number=self.by_number.copy(), current=self.current.copy(), ended_large=self._ended_large.copy()
+            self,
+            by_number=self.by_number.copy(),
+            current=self.current.copy(),
+            ended_large=self._ended_large.copy(),
+            edited=self._edited.copy(),
+            predecessors=self.predecessors.copy(),
         )
 
     def _count(self, number: int, run: Run, sign: int) -> None:
-        if not self.is_large(run.content):
+        if run.successor:
+            self.edited_bytes += sign * run.own_bytes
+            if sign > 0:
+                self._edited.add((run.last_version, number))
+                self.predecessors[run.successor] = number
+            else:
+                self._edited.remove((run.last_version, number))
+                del self.predecessors[run.successor]
+        elif not self.is_large(run.content):
             self.small_bytes += sign * (run.end - (run.start if run.name is not None or self.separates_large else 0))
         elif run.name is None:
-            self.large_bytes += sign * max(run.end, _PIECE_BYTES_MIN * len(pieces_of(run.content)))
+            self.large_bytes += sign * max(run.end, PIECE_BYTES_MIN * len(pieces_of(run.content)))
             (self._ended_large.add if sign > 0 else self._ended_large.remove)((run.last_version, number))

@@ -8,7 +8,7 @@ Theory of operation
                  also the number of transactions and the size of the replaced content; since version 3 also the
                  number of the last run, and how many changes have replaced content that is in a run
     ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
-                 content is in the pieces before
+                 content is in the pieces before, and an edited run also has its successor and its cost
     ``CHANGES``  rows of the history (:data:`fileserver.store.files.history.Row`). A row of writes lacks its deadlines
                  and clients if both are empty
     ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
@@ -103,13 +103,14 @@ def _run_chunks(runs: RunTable, writer: PieceWriter) -> Iterator[bytes]:
         if is_current and runs.separates_large:
             while some := [*islice(group, _RUNS_PER_CHUNK)]:
                 numbers, some_runs = zip(*some, strict=True)
-                _, *columns, names = zip(*some_runs, strict=True)
+                _, *columns, names, _, _ = zip(*some_runs, strict=True)
                 yield cbor2.dumps((CURRENT_RUNS, names, *map(pack_numbers, (numbers, *columns))))
             continue
         for number, run in group:
             if not is_current:
                 yield from piece_chunks(pieces_of(run.content) if run.content else (), writer)
-            yield cbor2.dumps((RUN, number, run.start, run.end, run.last_version, *[run.name] * is_current))
+            optional = (run.name,) if is_current else (run.successor, run.own_bytes) if run.successor else ()
+            yield cbor2.dumps((RUN, number, run.start, run.end, run.last_version, *optional))
 
 
 def load_current_runs(history: History, fields: Sequence[Any], files: Mapping[bytes, StoredFile]) -> None:
@@ -247,8 +248,8 @@ def load_spans(history: History, fields: Sequence[Any]) -> None:
 def decode_run(fields: Sequence[Any], content: Content, name: bytes | None) -> tuple[int, Run]:
     """Decode the numbers of a ``RUN``."""
     require_numbers(*fields)
-    number, start, end, last_version = fields
-    return number, Run(content, start, end, last_version, name)
+    number, start, end, last_version, *edited = fields
+    return number, Run(content, start, end, last_version, name, *edited)
 
 
 def decode_row(

@@ -394,7 +394,7 @@ class StoreRestore:
             contents[0] = self._take_content()
             if isinstance(contents[0], bytes):
                 raise BadSnapshot("the pieces of a file are missing")
-            self._state.table.load_unused(names[0], contents[0])
+            self._state.table.load_layout(names[0], contents[0])
         sizes = [*map(size_of if tuple in map(type, contents) else len, contents)]
         if self._reader.has_rope:
             raise BadSnapshot("there are pieces that belong to no file")
@@ -433,14 +433,14 @@ class StoreRestore:
 
     def _read_run(self, fields: list[Any]) -> None:
         history = self._begun_history()
-        *numbers, name = fields if len(fields) > RUN_FIELDS else (*fields, None)
+        *numbers, name = fields if len(fields) == RUN_FIELDS + 1 else (*fields, None)
         if name is not None and legacy.is_stale(history):
             return
         content = self._take_content() if name is None else self._content_of_file(name)
         number, run = decode_run(numbers, content, name)
         if size_of(run.content) != run.end:
             raise BadSnapshot("the content of a run has another size")
-        if not number or number in history.runs.by_number:
+        if not number or number in history.runs.by_number or run.successor in history.runs.predecessors:
             raise BadSnapshot("a run has no number of its own")
         if not legacy.is_stale(history):
             history.runs.add(run, number)

@@ -13,12 +13,13 @@ from fileserver.model.contents import pieces_of, size_of, unused_bytes
 from fileserver.model.files import VERSION_MAX, File, Name, without_origin
 from fileserver.model.keeping.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
-from fileserver.store.kept.row import BARE, CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.row_index import RowIndex
+from fileserver.store.kept.undo import is_record
 
 SEPARATOR: Final = b"\t"
 _NUMBERS: Final = 8
-_KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, MARKER, MARKER | BARE)
+_KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, KEPT | EDITED, MARKER, MARKER | BARE)
 
 
 def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
@@ -26,7 +27,6 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
     *words, client = details.split(b",", _NUMBERS)
     numbers = [*map(int, words)]
     flags, row_id, since, since_us, until, until_us, age_us, size = numbers
-    has_content = flags & HAS_CONTENT
     if (
         flags & ~NULL not in _KINDS
         or not all(0 <= number < VERSION_MAX for number in (*numbers, file.version, file.modified_us))
@@ -34,7 +34,7 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
         or len(client) > USER_BYTES_MAX
     ):
         raise ValueError("the details of a version are out of range")
-    charged_bytes = size + unused_bytes(pieces_of(file.content)) if flags & KEPT and has_content else 0
+    charged_bytes = size_of(file.content) + unused_bytes(pieces_of(file.content)) if flags & KEPT else 0
     later = until, until_us, clock_us - age_us if until else 0, size, file.modified_us if flags & KEPT else 0
     row = Row(name, flags, row_id, file.version, since, since_us, *later, charged_bytes, client=client)
     return row._replace(content=file.content, attributes=file.attributes)
@@ -47,8 +47,15 @@ def gap_without(dumped_name: Name) -> tuple[Name, Gap]:
     return name, Gap(BEGINNING, row.gap.end.at_least(row.began))  # Earlier versions may have needed its content.
 
 
+def has_undo_record(details: bytes) -> bool:
+    """Return whether the content that comes with some details is an undo record, whose first piece must stay loose."""
+    return details.partition(b",")[0] in (b"%d" % (KEPT | EDITED), b"%d" % (KEPT | EDITED | NULL))
+
+
 def is_complete(row: Row) -> bool:
     """Return whether a row has as much content as its details say."""
+    if row.flags & EDITED:
+        return is_record(row.content, row.size)
     return size_of(row.content) == (row.size if row.flags & HAS_CONTENT else 0)
 
 
@@ -66,7 +73,7 @@ class DumpView:
             age_us = max(self._clock_us - row.until_clock_us, 0) if row.until else 0
             numbers = row.flags, row.id, row.since, row.since_us, row.until, row.until_us, age_us, row.size
             name = row.name + SEPARATOR + b"%d," * _NUMBERS % numbers + row.client
-            size = row.size if row.flags & HAS_CONTENT else 0
+            size = row.size if row.flags & HAS_CONTENT else size_of(row.content)
             attributes = without_origin(row.attributes)
             files.append((name, File(row.version, 0, size, row.content, attributes, row.modified_us)))
             limit_bytes -= size

@@ -17,9 +17,11 @@ MARKER: Final = 4
 NULL: Final = 8
 """S3 calls the row's id ``null``. At most one row of a name has this flag."""
 HAS_CONTENT: Final = 16
-"""If a kept version lacks this flag, an append has replaced it, so its content is the beginning of the next row's."""
+"""If a kept version has neither this flag nor `EDITED`, its content is the beginning of the next row's."""
 BARE: Final = 32
 """The marker has removed no file. It counts as a file for quotas, because no kept version bounds such markers."""
+EDITED: Final = 64
+"""The content of the kept version is only how it differs from the next (:mod:`fileserver.store.kept.undo`)."""
 ANY_ROW: Final = CURRENT | KEPT | MARKER
 
 

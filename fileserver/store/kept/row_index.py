@@ -273,6 +273,17 @@ class RowIndex:
         whole = sum([bucket.kept for bucket in self._buckets[low:high]])
         return whole + within.translate(_selector(KEPT)).count(1) - before.translate(_selector(KEPT)).count(1)
 
+    def count_back(self, name: Name, last: int, mask: int, *, until: int) -> int:
+        """Count a name's rows with a flag, from an id back to the first row that has the flag ``until``."""
+        order, count = _order(name), 0
+        for bucket, first, stop in self._between((*order, 0), (*order, last + 1), reverse=True):
+            flags = bucket.flags[first:stop]
+            found = flags.translate(_selector(until)).rfind(1)
+            count += flags[found + 1 :].translate(_selector(mask)).count(1)
+            if found >= 0:
+                break
+        return count
+
     # The rows of many names
 
     def all_rows(self, *, reverse: bool = False) -> Iterator[Row]:

@@ -7,6 +7,7 @@ Theory of operation
 
     Content is shared with the files and the history. An append would still make a copy of small content for each
     version, so the version that it replaces has none, and is read from the beginning of the next row that has some.
+    A version that patches replace has only what they have overwritten (:mod:`fileserver.store.kept.undo`).
 
 Invariants
     The rows of a name are in order of id, and also of ``version`` and ``since``. Only the last can be current.
@@ -22,17 +23,20 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from fileserver.model.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
+from fileserver.model.contents import Content, memory_of, pieces_of, size_of, slice_from_end, unused_bytes
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
 from fileserver.store.files.quota_table import QuotaTable
-from fileserver.store.kept.row import BARE, CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
+from fileserver.store.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
 from fileserver.store.kept.row_index import RowIndex
 from fileserver.store.kept.rule_table import RuleTable
+from fileserver.store.kept.undo import rebuilt
 
 _KEEPING: Final = RuleState.KEEPING
 """Looking up a member of an enum takes as long as two calls."""
+RECORDS_MAX: Final = 4096
+"""The most undo records in a row. Reading the oldest of these versions goes through all, in some tens of ms."""
 
 
 class Change(NamedTuple):
@@ -49,10 +53,23 @@ class Change(NamedTuple):
     client: bytes = b""
     is_append: bool = False
     old_unused_bytes: int = 0
+    undo: Content | None = None
+    """Set if patches have kept some of the old content."""
+    freed_bytes: int = 0
+    """What only undo records hold of blobs from now on, beside their own bytes."""
+
+    @property
+    def kept_bytes(self) -> int:
+        """What keeping the old version is charged."""
+        if self.undo is not None:
+            return size_of(self.undo) + self.freed_bytes
+        return 0 if self.is_append or self.old is None else self.old.size + self.old_unused_bytes
 
 
 def _memory_of(content: Content) -> int:
-    return len(content) if isinstance(content, bytes) else memory_of(content)
+    if isinstance(content, bytes):
+        return len(content)
+    return memory_of(content) + sum([len(piece) for piece in content[1:-1] if type(piece) is bytes])
 
 
 @attrs.define(eq=False, repr=False)
@@ -85,8 +102,16 @@ class VersionTable:
         if not row.flags & HAS_CONTENT:
             holder = self.index.next_of(row.name, row.id, HAS_CONTENT)
             assert holder is not None, "see the invariants"
-            content = slice_from_end(holder.content, holder.size, 0, row.size)
+            if records := [each.content for each in self.index.rows_of(row.name, row.id, holder.id, EDITED)]:
+                content = rebuilt(row.size, records, holder.content)
+            else:
+                content = slice_from_end(holder.content, holder.size, 0, row.size)
         return File(row.version, 0, row.size, content, row.attributes, row.modified_us)
+
+    def takes_record(self, name: Name) -> bool:
+        """Return whether the next version of a file to be kept may be an undo record, and needn't be whole."""
+        last = self.index.last_of(name)
+        return last is None or self.index.count_back(name, last.id - 1, EDITED, until=HAS_CONTENT) < RECORDS_MAX
 
     def usage(self, prefix: Name) -> tuple[int, int]:
         """Return the number of kept versions with a prefix, and the bytes that they are charged."""
@@ -114,7 +139,7 @@ class VersionTable:
                 continue
             if rule.state is not _KEEPING and not self._keeps(rule, self.index.row_of(name, old)):
                 continue
-            growth.append((name, 0 if change.is_append else old.size + change.old_unused_bytes, 1))
+            growth.append((name, change.kept_bytes, 1))
             # A file that has all the versions that its rule allows can be replaced even if the quota is used up.
             if rule.versions and name not in seen and (oldest := self._oldest_beyond(rule, name, rule.versions - 1)):
                 growth.append((name, -oldest.charged_bytes, -1))
@@ -153,7 +178,7 @@ class VersionTable:
 
     def _rows_for(self, change: Change, rule: KeepRule) -> list[Row]:
         """Return the completed last row of the file and that of the change, if any, and count them."""
-        name, old, new, version, since, date_us, clock_us, client, is_append, _ = change
+        name, old, new, version, since, date_us, clock_us, client, is_append, _, undo, _ = change
         stored = self.index.last_of(name)
         if stored is not None and stored.flags & CURRENT and (old is None or old.version != stored.version):
             self.remove(stored)  # The backup from which it was restored lacked its file.
@@ -175,7 +200,7 @@ class VersionTable:
         if is_keeping or rule.state is RuleState.SUSPENDED:
             flags = (CURRENT if new else MARKER if old else MARKER | BARE) | (0 if is_keeping else NULL)
             row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client))
-            if is_append and new is not None and rows and rows[0].flags & KEPT:
+            if (is_append or undo is not None) and new is not None and rows and rows[0].flags & KEPT:
                 row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
             rows.append(row)
         for row in rows:
@@ -206,11 +231,13 @@ class VersionTable:
     def _completed(row: Row, change: Change) -> Row:
         old = change.old
         assert old is not None, "the row is that of a current file"
-        flags, charged_bytes = row.flags & NULL | KEPT, 0
+        flags = row.flags & NULL | KEPT
         content: Content = b""
-        if not change.is_append:
-            flags, charged_bytes, content = flags | HAS_CONTENT, old.size + change.old_unused_bytes, old.content
-        numbers = change.since, change.date_us, change.clock_us, old.size, old.modified_us, charged_bytes
+        if change.undo is not None:
+            flags, content = flags | EDITED, change.undo
+        elif not change.is_append:
+            flags, content = flags | HAS_CONTENT, old.content
+        numbers = change.since, change.date_us, change.clock_us, old.size, old.modified_us, change.kept_bytes
         began = row.id, row.version, row.since, row.since_us
         return as_row((row.name, flags, *began, *numbers, content, old.attributes, row.client))
 
@@ -234,17 +261,25 @@ class VersionTable:
     def remove(self, row: Row) -> None:
         """Remove a row. The version before it takes over the content if it has none of its own."""
         previous = self.index.last_of(row.name, row.id - 1)
-        if previous is not None and previous.flags & (KEPT | HAS_CONTENT) == KEPT and row.flags & HAS_CONTENT:
-            content = slice_from_end(row.content, row.size, 0, previous.size)
+        if previous and previous.flags & (KEPT | HAS_CONTENT) == KEPT and row.flags & (HAS_CONTENT | EDITED):
+            content, flags = self.file_of(previous).content, previous.flags & ~EDITED | HAS_CONTENT
             charged_bytes = previous.size + unused_bytes(pieces_of(content))
-            self.put(
-                previous._replace(flags=previous.flags | HAS_CONTENT, content=content, charged_bytes=charged_bytes)
-            )
+            self.put(previous._replace(flags=flags, content=content, charged_bytes=charged_bytes))
         self.index.remove(row)
         self._count(row, -1)
         if row.flags & KEPT:  # A marker says nothing that the version before it doesn't.
             self.rules.add_gap(row.name, row.gap)
         self.removed += 1
+
+    def note_compacted(self, name: Name, version: int, content: Content, freed_bytes: int) -> None:
+        """Share a file's content again after it was replaced by equal content. Undo records hold what is freed."""
+        row = self.index.last_of(name)
+        if row is None or row.version != version or not row.flags & HAS_CONTENT:
+            return
+        self.put(row._replace(content=content))
+        earlier = next(self.index.rows_of(name, 0, row.id - 1, EDITED | HAS_CONTENT, reverse=True), None)
+        if earlier is not None and earlier.flags & EDITED:
+            self.put(earlier._replace(charged_bytes=earlier.charged_bytes + freed_bytes))
 
     def remove_with_marker(self, row: Row) -> None:
         """Remove a kept version, and the marker of its deletion if no older row is left."""

@@ -1,0 +1,139 @@
+"""Rewrites the worst parts of patched files (:mod:`fileserver.store.compaction`), one after the other.
+
+Only the leader does so. The content goes through a staging, like that of any client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import islice
+from typing import Final
+
+import attrs
+
+from fileserver.model.blobs import BlobId, Extent
+from fileserver.model.commands import Compact, Proposal, Result
+from fileserver.model.contents import Content, as_content, extents_of, pieces_of
+from fileserver.model.errors import Error
+from fileserver.model.files import Name, identity_in
+from fileserver.model.users import BY_SERVER, Author
+from fileserver.server.service.scheduler import Account
+from fileserver.server.service.service import Service
+from fileserver.store.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window
+from fileserver.store.files.layout import Layout
+from raftnode.runtime import Signal
+
+LOOK_US: Final = 250_000
+BUSY_LOOK_US: Final = 10_000
+"""While files are being patched."""
+_FILES_AT_ONCE: Final = 500
+_AUTHOR: Final = Author(b"compaction", BY_SERVER)
+
+
+@attrs.define(eq=False)
+class _Upload:
+    """The `Caller` of one proposal."""
+
+    done: Signal
+    author: Author | None = _AUTHOR
+    account: Account = attrs.Factory(Account)
+    address: str = ""
+    has_succeeded: bool = False
+    bug: Exception | None = None
+
+    def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
+        self.has_succeeded = isinstance(results[0], int)
+        self.done.set()
+
+    def failed(self, error: Error) -> None:
+        self.done.set()
+
+    def crashed(self, error: Exception) -> None:
+        self.bug = error
+        self.done.set()
+
+    def note_back_pressure(self) -> None:
+        """Do nothing: all content is there from the start, and there are no queries."""
+
+    end_with = failed
+    synchronized = resume = note_back_pressure
+
+
+@attrs.frozen
+class Compactor:
+    """Runs on every server."""
+
+    _service: Service
+    _signal: Callable[[], Signal]
+    _sleep: Callable[[int], Awaitable[None]]
+    _is_leader: Callable[[], bool]
+
+    async def run(self) -> None:
+        """Look at the files that have changed again and again, until cancelled."""
+        while True:
+            pause_us = LOOK_US
+            if self._is_leader() and (names := [*islice(self._service.store.table.reshaped, _FILES_AT_ONCE)]):
+                pause_us = BUSY_LOOK_US
+                for name in names:
+                    if not self._is_leader() or not await self._look_at(name):
+                        pause_us = LOOK_US
+                        break
+            await self._sleep(pause_us)
+
+    async def _look_at(self, name: Name) -> bool:
+        """Rewrite one window of a file if that is due. Return False if that has failed."""
+        reshaped = self._service.store.table.reshaped
+        reshaped.pop(name, None)
+        layout = self._layout_if_due(name)
+        if layout is None or (start := worst_window(layout)) is None:
+            return True
+        reshaped[name] = None  # After all others, so that no file holds up the rest.
+        if (content := await self._load(layout.slice(start, start + WINDOW_BYTES))) is None:
+            return False
+        upload = _Upload(self._signal())
+        self._service.stagings.open(upload).propose(Proposal((Compact(name, start, describe(layout, start), content),)))
+        del layout, content  # The old blobs and the copy can go while the upload lasts.
+        await upload.done.wait()
+        if upload.bug is not None:
+            raise upload.bug
+        return upload.has_succeeded
+
+    def _layout_if_due(self, name: Name) -> Layout | None:
+        store = self._service.store
+        layout, file = store.table.layouts.get(name), store.lookup(name)
+        # A file that was never edited shares its blobs with the files from which it was copied.
+        if layout is None or file is None or not identity_in(file.attributes):
+            return None
+        # Unused bytes count for quotas, and mustn't be what fills one. Kept versions would hold them anyway.
+        unused_bytes = 0 if store.kept.rules.in_force(name) else layout.unused_bytes
+        is_in_the_way = any(quota.is_exceeded_by(unused_bytes, 0) for quota in store.table.quotas.applying_to(name))
+        return layout if is_in_the_way or is_wasteful(layout) else None
+
+    async def _load(self, content: Content) -> Content | None:
+        """Return content without extents; None if some of it can't be read. Each blob is read once."""
+        spans: dict[BlobId, Extent] = {}
+        for extent in extents_of(content):
+            known = spans.get(extent.blob.id, extent)
+            spans[extent.blob.id] = Extent(extent.blob, min(known.start, extent.start), max(known.end, extent.end))
+        loaded: dict[BlobId, memoryview] = {}
+        for blob_id, span in spans.items():
+            if (pieces := span.from_memory() or await self._read(span)) is None:
+                return None
+            loaded[blob_id] = memoryview(b"".join(pieces))
+        parts = (
+            it if isinstance(it, bytes) else loaded[it.blob.id][it.start - spans[it.blob.id].start :][: len(it)]
+            for it in pieces_of(content)
+        )
+        return as_content(b"".join(parts))
+
+    async def _read(self, extent: Extent) -> list[bytes] | None:
+        outcomes: list[list[bytes] | None] = []
+        is_loaded = self._signal()
+
+        def done(pieces: list[bytes] | None) -> None:
+            outcomes.append(pieces)
+            is_loaded.set()
+
+        self._service.load(extent, done)
+        await is_loaded.wait()
+        return outcomes[0]
