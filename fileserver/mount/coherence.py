@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from fileserver.client.errors import ClientError, GoneError
@@ -25,7 +26,10 @@ _TRUST_SECONDS: Final = 5.0
 class Coherence:
     """Brings the changes of other machines to the nodes."""
 
-    def __init__(self, remote: Remote, nodes: NodeTable, kernel: KernelCache) -> None:
+    def __init__(
+        self, remote: Remote, nodes: NodeTable, kernel: KernelCache, open_nodes: Callable[[], Iterable[Node]]
+    ) -> None:
+        self._open_nodes: Final = open_nodes
         self._remote: Final = remote
         self._nodes: Final = nodes
         self._kernel: Final = kernel
@@ -86,7 +90,28 @@ class Coherence:
             if node.is_stale:
                 self._nodes.invalidate(node)
         await self._kernel.settle()
+        for node in [*self._open_nodes()]:
+            if node.is_stale:
+                await self.refresh(node)
+            await self.show_size(node)
         self._settled = max(self._settled, version)
+
+    async def show_size(self, node: Node) -> None:
+        """Make sure that the kernel reads a file at least up to its known size.
+
+        The kernel asks for the size at the end of a file. But it ignores the reply if anything is dropped meanwhile,
+        and reports the old end.
+        """
+        changes, drops = node.changes, node.drops
+        if changes == node.shown_changes:
+            return
+        size = self._nodes.size(node)
+        if drops > node.completed_drops:  # An old last page would show zeros after its former end.
+            await self._kernel.settle()
+            node.completed_drops = max(node.completed_drops, drops)
+        self._kernel.drop_stat(node.number)  # Replies that are on their way may have a smaller size.
+        self._kernel.extend(node.number, min(size, self._nodes.size(node)))
+        node.shown_changes = changes
 
     async def _read_log(self, version: int) -> None:
         try:

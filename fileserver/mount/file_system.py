@@ -69,7 +69,9 @@ class FileSystem:
         self._options: Final = options
         self._remote: Final = Remote(session, options.report)
         self._nodes: Final = NodeTable(folder, session.driver, kernel, options)
-        self._coherence: Final = Coherence(self._remote, self._nodes, kernel)
+        self._coherence: Final = Coherence(
+            self._remote, self._nodes, kernel, lambda: (each.node for each in self._files.values())
+        )
         self._lease: Final = Lease(self._remote, folder, options)
         self._contents: Final = Contents(
             self._remote, self._nodes, self._coherence, self._lease, options, self._note_failure
@@ -243,6 +245,8 @@ class FileSystem:
             if len(self._retries) > _RETRIES_MAX:
                 del self._retries[next(iter(self._retries))]
             raise failure(errno.ESTALE)
+        if not flags & os.O_TRUNC and flags & os.O_ACCMODE != os.O_WRONLY:
+            await self._coherence.show_size(subject)
         return await self._open(process, subject, flags)
 
     async def _open(self, process: Process, node: Node, flags: int) -> Opened:

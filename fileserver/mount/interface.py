@@ -107,6 +107,9 @@ class KernelCache(Protocol):
     def drop_content(self, node: int) -> None:
         """Forget a node's `Stat` and content soon. The kernel may first wait for reads, and write mapped pages."""
 
+    def extend(self, node: int, size: int) -> None:
+        """Raise the size at which reads of a file end, at once. Cached content has to be right up to there."""
+
     def drop_entry(self, parent: int, leaf: bytes) -> None:
         """Look up a name again before its next use, starting soon. The kernel may first wait for other operations."""
 

@@ -60,6 +60,12 @@ class Node:
     is_gone: bool = False
     displaced: tuple[float, set[int]] | None = None
     """When another machine was found to have moved or removed the node, and the processes that know this."""
+    has_stat: bool = False
+    """Whether the kernel may have cached a `Stat` that it hasn't been told to drop."""
+    changes: int = 0
+    """How often the content may have changed without the kernel's part."""
+    shown_changes: int = 0
+    """That count when the kernel was last told the size (`Coherence.show_size`)."""
     has_pages: bool = False
     """Whether the kernel may have cached content that it hasn't been told to drop."""
     drops: int = 0
@@ -158,14 +164,19 @@ class NodeTable:
         node.parsed = None if node.edits else (file, metadata)
         return metadata
 
+    def size(self, node: Node) -> int:
+        """Return the size of a node, with its unsaved changes."""
+        return node.file.size if node.edits is None else node.edits.size(node.file.size)
+
     def stat(self, node: Node) -> Stat:
         """Return what is believed about a node."""
         mode, uid, gid, device, atime_ns, mtime_ns, ctime_ns = self.metadata(node)
-        size = node.file.size if node.edits is None else node.edits.size(node.file.size)
+        size = self.size(node)
         version, changed_ns = node.entries_changed
         if version > node.file.version:
             mtime_ns = ctime_ns = changed_ns
         links, seconds = int(not node.is_gone), 0 if node.is_stale or node.is_gone else CACHE_SECONDS
+        node.has_stat |= bool(seconds)
         return Stat(node.number, node.inode, mode, size, links, uid, gid, device, atime_ns, mtime_ns, ctime_ns, seconds)
 
     def preview(self, name: Name, file: File) -> Stat:
@@ -318,7 +329,9 @@ class NodeTable:
             self._kernel.drop_entry(parent.number, leaf)
 
     def _drop_content(self, node: Node) -> None:
-        if node.lookups or node is self.root:
+        node.changes += 1
+        if node.has_stat:  # A needless drop would make the kernel ignore the reply that it is waiting for.
+            node.has_stat = False
             self._kernel.drop_stat(node.number)
         if node.has_pages:
             node.has_pages = False

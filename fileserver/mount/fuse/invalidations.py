@@ -81,10 +81,18 @@ class Invalidations:
                 self._process.wait(5)
 
     def drop_stat(self, node: int) -> None:
-        """See `KernelCache`. The kernel needs no lock for this that a request could hold."""
+        """See `KernelCache`."""
+        self._notify(wire.encode_node_invalidation(node, with_content=False))
+
+    def extend(self, node: int, size: int) -> None:
+        """See `KernelCache`."""
+        self._notify(wire.encode_extension(node, size))
+
+    def _notify(self, notification: bytes) -> None:
+        """Send a notification for which the kernel needs no lock that a request could hold."""
         if self._socket is not None:
             try:
-                os.write(self._device, wire.encode_node_invalidation(node, with_content=False))
+                os.write(self._device, notification)
             except OSError:  # The kernel doesn't know the node.
                 pass
 

@@ -86,6 +86,7 @@ _OPEN_DIRECT_IO: Final = 1
 _OPEN_KEEP_CACHE: Final = 2
 _NOTIFY_INVAL_INODE: Final = 2
 _NOTIFY_INVAL_ENTRY: Final = 3
+_NOTIFY_STORE: Final = 4
 _EXPIRE_ONLY: Final = 1
 
 REQUEST: Final = Struct("=IIQQIII4x")
@@ -127,6 +128,7 @@ _DIRECTORY_ENTRY: Final = Struct("=QQII")
 _STATFS_OUT: Final = Struct("=QQQQQIII28x")
 _INVAL_INODE: Final = Struct("=IiQQqq")
 _INVAL_ENTRY: Final = Struct("=IiQQII")
+_STORE: Final = Struct("=IiQQQI4x")
 ENTRY_BYTES: Final = _ENTRY_HEAD.size + _ATTRIBUTES.size
 
 
@@ -209,6 +211,11 @@ def encode_space(space: Space) -> bytes:
 def encode_node_invalidation(node: int, *, with_content: bool) -> bytes:
     """Return the notification that drops a node's attributes, and optionally all of its pages."""
     return _INVAL_INODE.pack(_INVAL_INODE.size, _NOTIFY_INVAL_INODE, 0, node, 0 if with_content else -1, 0)
+
+
+def encode_extension(node: int, size: int) -> bytes:
+    """Return the notification that raises a file's size, by storing no bytes at that offset."""
+    return _STORE.pack(_STORE.size, _NOTIFY_STORE, 0, node, size, 0)
 
 
 def encode_entry_invalidation(parent: int, leaf: bytes, *, only_expires: bool) -> bytes:

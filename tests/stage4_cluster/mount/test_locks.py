@@ -169,3 +169,17 @@ for _ in range(5):
         writers = [stack.enter_context(python(CONNECT + script, each / "database")) for each in (a, b) * 2]
         assert [writer.wait() for writer in writers] == [0] * 4
     assert rows_in(b / "database") == [(number,) for number in range(20)]
+
+
+def test_the_next_holder_reads_up_to_the_new_end_without_asking_for_the_size(a: Path, b: Path) -> None:
+    (a / "f").write_bytes(b"x")
+    with (a / "f").open("r+b", buffering=0) as writer, (b / "f").open("rb", buffering=0) as reader:
+        for size in range(2, 6):
+            fcntl.flock(writer, fcntl.LOCK_EX)
+            writer.seek(size - 1)
+            writer.write(b"x")
+            fcntl.flock(writer, fcntl.LOCK_UN)
+            fcntl.flock(reader, fcntl.LOCK_EX)
+            reader.seek(0)
+            assert reader.read(100) == b"x" * size
+            fcntl.flock(reader, fcntl.LOCK_UN)
