@@ -228,6 +228,10 @@ class NodeTable:
             return
         if node.name != name:
             self._displace(node)
+            if node.is_directory:  # What it contains has moved too, and those events may not have arrived yet.
+                for each in [*map(self.named, self._by_name.irange(node.name, node.name + AFTER_ALL_PATHS))]:
+                    if each is not None and each is not node:
+                        self.doubt(each)
         if file.version != node.file.version:
             self._drop_content(node)
         self._relist(node, name, file)
