@@ -7,13 +7,13 @@ with Client(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-import fileserver.client  # For result types that are loaded late, so that `typing.get_type_hints` finds them.
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
     AnyPath,
@@ -45,10 +45,13 @@ from fileserver.client.transactions import Transaction
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls
+    from fileserver.client.locks import lock as locking
     from fileserver.client.locks.contender import Waiters
-    from fileserver.client.locks.lock import Lock
     from fileserver.client.users import Users
-    from fileserver.client.watches.watch import Following
+    from fileserver.client.watches import mirror as mirroring
+    from fileserver.client.watches import watch as watching
+else:  # The package loads their public types on demand, so `typing.get_type_hints` finds these.
+    locking = mirroring = watching = sys.modules[__package__]
 
 
 # The methods are spelled out, because editors can't follow a decorator that turns async methods into blocking ones.
@@ -88,7 +91,7 @@ class Client:
         """The level below these methods: it takes the model's requests, and streams replies."""
         self._core = Operations(self.session)
         self._waiters: Waiters = {}
-        self._watches: Dependents[Following] = Dependents()
+        self._watches: Dependents[watching.Following] = Dependents()
 
     def __enter__(self) -> Client:
         return self
@@ -482,7 +485,7 @@ class Client:
 
     def watch(
         self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True
-    ) -> fileserver.client.Watch:
+    ) -> watching.Watch:
         """Return an iterator over the changes of files whose names start with a prefix: none missing, none repeated.
 
         It waits for the next change, and switches to another server when its own one fails. It begins after version
@@ -500,7 +503,7 @@ class Client:
         self._watches.add(watch)
         return watch
 
-    def mirror(self, prefix: bytes | str = b"") -> fileserver.client.Mirror:
+    def mirror(self, prefix: bytes | str = b"") -> mirroring.Mirror:
         """Load the files whose names start with a prefix into a read-only mapping that is kept up to date.
 
         It never shows half of a transaction, and can be read while the cluster is unreachable. Close it, or use it in a
@@ -512,7 +515,7 @@ class Client:
 
     def lock(
         self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
-    ) -> fileserver.client.Lock:
+    ) -> locking.Lock:
         """Return a context manager that holds a lock, which is a file of this name.
 
         The ``with`` statement waits for the lock, or raises LockHeldError after ``wait_seconds``. It gives a
@@ -526,7 +529,7 @@ class Client:
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
-    ) -> fileserver.client.Lock:
+    ) -> locking.Lock:
         """Return a context manager that waits until this candidate leads, and resigns at its end.
 
         It is a `lock` whose file holds ``value``, such as the candidate's address. Anybody can get that from `leader`
@@ -534,7 +537,7 @@ class Client:
         """
         return self._lock(name, encode_content(value), lease_seconds, wait_seconds)
 
-    def watch_leader(self, name: bytes | str) -> fileserver.client.LeaderWatch:
+    def watch_leader(self, name: bytes | str) -> locking.LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""
         from fileserver.client.locks.election import Observer  # noqa: PLC0415 - it takes time, and few need it
         from fileserver.client.locks.lock import LeaderWatch  # noqa: PLC0415 - likewise
@@ -543,7 +546,7 @@ class Client:
         self._watches.add(watch)
         return watch
 
-    def _lock(self, name: bytes | str, value: bytes | None, lease: Seconds, wait: Seconds | None) -> Lock:
+    def _lock(self, name: bytes | str, value: bytes | None, lease: Seconds, wait: Seconds | None) -> locking.Lock:
         from fileserver.client.locks.contender import Contender, Terms  # noqa: PLC0415 - it takes time, and few need it
         from fileserver.client.locks.lock import Lock  # noqa: PLC0415 - likewise
 
