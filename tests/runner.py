@@ -53,6 +53,7 @@ QUICK = (
 COVERED = (
     "tests/stage1_fileserver/server/service/test_buckets.py",
     "tests/stage1_fileserver/server/service/test_dumps.py",
+    "tests/stage1_fileserver/server/service/test_file_locks.py",
     "tests/stage1_fileserver/server/service/test_folders.py",
     "tests/stage1_fileserver/server/service/test_multipart.py",
     "tests/stage1_fileserver/server/service/test_past_changes.py",

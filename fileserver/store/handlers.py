@@ -134,9 +134,7 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
         case CheckTags():
             _check_tags(command, changes)
         case CheckIdentity():
-            file = _require_version(changes.read(command.name), ANY_VERSION)
-            if identity_of(file) != command.identity:
-                raise Refused(WrongVersion(file.version))
+            _check_identity(command, changes)
         case SetAttributes():
             file = _require_version(changes.open(command.name), ANY_VERSION)
             return changes.set_attributes(command.name, file, _merged(file.attributes, command.attributes)).version
@@ -332,6 +330,12 @@ def _rename_all(command: RenameAll, changes: Changes) -> int:
             if name not in targets:
                 changes.delete(name)
     return len(files)
+
+
+def _check_identity(command: CheckIdentity, changes: Changes) -> None:
+    file = _require_version(changes.read(command.name), ANY_VERSION)
+    if identity_of(file) != command.identity:
+        raise Refused(WrongVersion(file.version))
 
 
 def _check_tags(command: CheckTags, changes: Changes) -> None:
