@@ -113,5 +113,8 @@ class KernelCache(Protocol):
     def drop_entry(self, parent: int, leaf: bytes) -> None:
         """Look up a name again before its next use, starting soon. The kernel may first wait for other operations."""
 
+    def expire_entry(self, parent: int, leaf: bytes) -> None:
+        """Do `drop_entry` for a directory that may still exist, unless that would detach what is mounted on it."""
+
     async def settle(self) -> None:
         """Wait until all earlier calls have taken effect."""

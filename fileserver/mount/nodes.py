@@ -293,6 +293,8 @@ class NodeTable:
             if node in self.changing:
                 return
             self.invalidate(node)
+            if is_removal and node.is_directory:
+                self.drop_entry(node)
         for directory in self._ancestors(name):
             if version <= max(directory.entries_changed[0], directory.file.version):
                 return
@@ -301,6 +303,7 @@ class NodeTable:
             if directory.file.version or not is_removal or directory is self.root:
                 return
             directory.is_doubted = True  # Without a marker, a directory ends with its last file.
+            self.drop_entry(directory, may_stay=True)
 
     def doubt(self, node: Node) -> None:
         """Make a node stale, because the cluster may have something else."""
@@ -322,15 +325,13 @@ class NodeTable:
     def invalidate(self, node: Node) -> None:
         """Tell the kernel that a node has changed."""
         self._drop_content(node)
-        # A directory keeps its name until it is found to be gone. Older kernels would detach what is mounted on it.
-        if not node.is_directory:
-            self.drop_entry(node)
+        self.drop_entry(node, may_stay=node.is_directory)
 
-    def drop_entry(self, node: Node) -> None:
-        """Make the kernel look up a node's name again."""
+    def drop_entry(self, node: Node, *, may_stay: bool = False) -> None:
+        """Make the kernel look up a node's name again. While it knows a directory, it answers EISDIR by itself."""
         directory, leaf = split(node.name)
         if node.lookups and node is not self.root and (parent := self.named(directory)) is not None:
-            self._kernel.drop_entry(parent.number, leaf)
+            (self._kernel.expire_entry if may_stay else self._kernel.drop_entry)(parent.number, leaf)
 
     def _drop_content(self, node: Node) -> None:
         node.changes += 1

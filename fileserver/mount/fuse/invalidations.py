@@ -105,6 +105,11 @@ class Invalidations:
         if len(self._queued) < _NAMES_MAX and len(leaf) <= LEAF_BYTES_MAX:
             self._queue(wire.encode_entry_invalidation(parent, leaf, only_expires=self._can_expire))
 
+    def expire_entry(self, parent: int, leaf: bytes) -> None:
+        """See `KernelCache`. This needs Linux 6.2."""
+        if self._can_expire:
+            self.drop_entry(parent, leaf)
+
     async def settle(self) -> None:
         """See `KernelCache`."""
         if (count := self._sent + len(self._queued)) > self._done:
