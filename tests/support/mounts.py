@@ -74,11 +74,12 @@ def is_waiting(pid: int) -> bool:
 
 @contextmanager
 def time_limit() -> Iterator[None]:
-    """Kill all mounts if the ``with`` block takes too long."""
+    """Kill all mounts and fail if the ``with`` block takes too long."""
     timer = Timer(_TEST_SECONDS_MAX, lambda: [guard.stdin.close() for guard in list(_guards)])
     timer.start()
     try:
         yield
+        assert not timer.finished.is_set(), f"the mounts were killed after {_TEST_SECONDS_MAX} s"
     finally:
         timer.cancel()
 

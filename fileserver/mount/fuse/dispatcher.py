@@ -41,6 +41,7 @@ class _Call:
     request: Request
     began_at: float
     task: asyncio.Task[None]
+    urgency: Urgency = Urgency.NONE
 
 
 class Dispatcher:
@@ -59,8 +60,6 @@ class Dispatcher:
         self._forgets: Final[list[Request]] = []
         """These wait until no call is abandoned, since the kernel no longer keeps the nodes of such a call alive."""
         self._check: asyncio.TimerHandle | None = None
-        self._last_ended = 0
-        """The thread that was last found to be ending. It doesn't have to wait anew for each file that it closes."""
         self._default_error = errno.ENOSYS
 
     def receive(self, message: bytes) -> None:
@@ -151,19 +150,18 @@ class Dispatcher:
         """Abandon calls. This polls, because the kernel reports only the first signal of a call, and none at exit."""
         self._check = self._loop.call_later(_CHECK_SECONDS, self._check_callers) if self._waiting else None
         slow_before = self._loop.time() - PATIENCE_SECONDS
+        # A program that has handled its signal closes its files next, and mustn't have to wait anew for each of them.
+        ending = {call.request.pid for call in self._abandoned.values() if call.urgency is Urgency.ENDING}
         for call in list(self._waiting.values()):
-            request = call.request
-            is_slow = call.began_at < slow_before or request.pid == self._last_ended
-            if not (is_slow and (request.is_interrupted or request.opcode == Opcode.FLUSH)):
-                continue
-            urgency = urgency_of(request.pid)
-            if urgency is Urgency.ENDING:
-                self._last_ended = request.pid
-            if urgency >= (Urgency.HANDLER if request.is_repeatable else Urgency.ENDING):
-                self._abandon(call)
+            request, is_close = call.request, call.request.opcode == Opcode.FLUSH
+            if is_close and request.pid in ending:
+                call.urgency = Urgency.ENDING
+            elif call.began_at < slow_before and (request.is_interrupted or is_close):
+                call.urgency = urgency_of(request.pid)
+            if call.urgency >= (Urgency.HANDLER if request.is_repeatable else Urgency.ENDING):
+                self._abandon(request)
 
-    def _abandon(self, call: _Call) -> None:
-        request = call.request
+    def _abandon(self, request: Request) -> None:
         self._abandoned[request.number] = self._waiting.pop(request.number)
         self._reply(request, errno.EINTR if request.is_repeatable else errno.EIO)
 
