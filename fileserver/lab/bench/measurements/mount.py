@@ -13,7 +13,7 @@ import sys
 import tarfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from functools import partial
 from io import BytesIO
 from pathlib import Path
@@ -122,7 +122,7 @@ def _git_status(directory: Path, count: int) -> Iterator[Work]:
     yield work
 
 
-CASES: Final = {
+CASES: Final[dict[str, tuple[str, Callable[[Path, int], AbstractContextManager[Work]]]]] = {
     "create": ("create a file of 4 KiB", _create),
     "tar": ("tar x, for each file of 4 KiB", _untar),
     "append": ("append and fsync", _append),
