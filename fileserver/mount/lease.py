@@ -25,7 +25,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.mount.exclusion import Mutex
 from fileserver.mount.options import Options
-from fileserver.mount.remote import Remote, RequestError, failure
+from fileserver.mount.remote import Remote, RequestError, Send, failure
 
 LEASE_SECONDS: Final = 9
 _RENEWAL_SECONDS: Final = 1.0
@@ -70,10 +70,13 @@ class Lease:
         self.check_writable()
         word, session = self.word if self.holders else b"", self._remote.session
         proposal = Proposal((CheckLease(word), *commands) if word else tuple(commands), is_transaction=True)
-        send = partial(session.call, proposal) if content is None else partial(upload_from, session, proposal, content)
+
+        def send(seconds: float | None) -> Awaitable[Reply]:
+            return session.call(proposal, seconds) if content is None else upload_from(session, proposal, content)
+
         return expect(int, await self.use(word, send))
 
-    async def use(self, word: bytes, send: Callable[[], Awaitable[Reply]]) -> Reply:
+    async def use(self, word: bytes, send: Send) -> Reply:
         """Return the reply to a request that depends on a lease, and abandon a lease that has become unreliable."""
         try:
             return await self._remote.perform(send)

@@ -8,7 +8,7 @@ import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from fileserver.client.errors import (
     ClientError,
@@ -30,6 +30,8 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.queries import FindFile, Info, ListFiles, ReadRange
 from fileserver.protocol.requests import Request
 
+Send: TypeAlias = Callable[[float | None], Awaitable[Reply]]
+"""Sends a request. It is given the seconds that are left, or None for the session's timeout."""
 CONDITION_FAILED: Final = (NoSuchFileError, VersionError)
 """These reach the caller unchanged. Their ``name`` tells which command of a transaction has failed."""
 _AFTERMATH_SECONDS: Final = 0.5
@@ -91,20 +93,21 @@ class Remote:
         """Return the reply to a request."""
         return self.perform(partial(self.session.call, request))
 
-    async def perform(self, send: Callable[[], Awaitable[Reply]]) -> Reply:
+    async def perform(self, send: Send) -> Reply:
         """Return the reply that a function gets from the session."""
         started_at, (timed_out_at, why) = self.driver.now(), self._timeout
         if started_at < timed_out_at + _AFTERMATH_SECONDS:
             raise RequestError(NotAppliedError(why))
+        seconds_left: float | None = None
         while True:
             try:
-                return await send()
+                return await send(seconds_left)
             except CONDITION_FAILED:
                 raise
             except ClientError as error:
                 # The client soon gives up if all servers refuse connections, but they may only be restarting.
-                is_late = self.driver.now() + _RECONNECT_SECONDS >= started_at + self.session.timeout_seconds
-                if is_late or not isinstance(error, UnreachableError):
+                seconds_left = started_at + self.session.timeout_seconds - self.driver.now() - _RECONNECT_SECONDS
+                if seconds_left <= 0 or not isinstance(error, UnreachableError):
                     raise self._noted(error, started_at) from error
             await self.driver.sleep(_RECONNECT_SECONDS)
 
