@@ -146,7 +146,7 @@ class MountChecker:
 
     def paths(self, directory: int = TOP, prefix: bytes = b"") -> dict[bytes, int]:
         """Return the numbers of all files and directories."""
-        paths = {}
+        paths: dict[bytes, int] = {}
         for (parent, leaf), number in self._states[-1].tree.items():
             if parent == directory:
                 paths |= {prefix + leaf: number} | self.paths(number, prefix + leaf + b"/")
@@ -285,6 +285,15 @@ class MountChecker:
         if file is not None:
             call.reached[0][-1], call.paths = {file}, ()
         self._ends(call, is_complete=not call.flags & os.O_TRUNC)
+
+    def is_skipped(self, call: Call) -> None:
+        """Check a rename that the kernel has answered itself, because it has the same file under both names.
+
+        The kernel's source is outdated then: another machine has just given the file the target's name.
+        """
+        self.now()
+        self._demand(call.reached[1][-1], "a rename succeeds, and its target doesn't exist", call)
+        self._ends(call)
 
     def fails(self, call: Call, error: int | None) -> None:
         """Check a call that has failed."""

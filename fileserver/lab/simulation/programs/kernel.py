@@ -92,6 +92,8 @@ class Kernel:
 
     def __init__(self, driver: SimulatedDriver, timeout_seconds: float) -> None:
         """Begin with empty caches. Set `file_system` before the first call."""
+        self.answered_us = 0
+        """The driver's ``awake_us`` when the cluster last answered the mount."""
         self._driver: Final = driver
         self._timeout_seconds: Final = timeout_seconds
         self._ticks: Final = count(1)
@@ -197,10 +199,10 @@ class Kernel:
 
         await self._resolving(process, attempt)
 
-    async def rename(self, process: Process, path: bytes, new_path: bytes, *, may_replace: bool = True) -> None:
-        """See renameat2(2)."""
+    async def rename(self, process: Process, path: bytes, new_path: bytes, *, may_replace: bool = True) -> bool:
+        """See renameat2(2). Return False if both paths lead to one node, so that the mount isn't asked."""
 
-        async def attempt(is_retry: bool) -> None:
+        async def attempt(is_retry: bool) -> bool:
             (parent, leaf), (new_parent, new_leaf) = [await self._parent(process, it, is_retry) for it in paths]
             async with AsyncExitStack() as locks:
                 if parent is not new_parent:
@@ -216,15 +218,16 @@ class Kernel:
                 if target and target.node in self._ancestors(parent.node):
                     raise _error(errno.EINVAL)  # Linux says ENOTEMPTY, without asking the mount whether that is true.
                 if target is inode:
-                    return
+                    return False
                 if target:
                     _require_kind(target, is_directory=S_ISDIR(inode.stat.mode))
                 old, new = (parent.node, leaf), (new_parent.node, new_leaf)
                 await self._ask(self.file_system.rename, process, *old, *new, may_replace=may_replace)
                 self._entries[new] = self._entries.pop(old, (inode, 0.0))
+                return True
 
         paths = path, new_path
-        await self._resolving(process, attempt)
+        return await self._resolving(process, attempt)
 
     async def list_directory(self, process: Process, path: bytes) -> list[bytes]:
         """Return the names in a directory, which takes a request for every three."""
@@ -481,17 +484,21 @@ class Kernel:
     async def _ask(
         self, request: Callable[..., Awaitable[T]], *arguments: object, extra_seconds: float = 0, **options: object
     ) -> T:
-        """Send a request, and check that it ends in time. Time doesn't count while the machine is stalled."""
+        """Send a request, and check that it ends within the timeout after the cluster's last answer.
+
+        Time doesn't count while the machine is stalled.
+        """
         await self._pass(LATENCY_US_MAX)
-        driver, has_ended = self._driver, False
-        limit_us = driver.awake_us + int((self._timeout_seconds + extra_seconds + SLACK_SECONDS) * 1e6)
+        driver, has_ended, asked_us = self._driver, False, self._driver.awake_us
+        allowed_us = int((self._timeout_seconds + extra_seconds + SLACK_SECONDS) * 1e6)
 
         def check() -> None:
             if not (has_ended or driver.has_ended):
-                if driver.awake_us >= limit_us:
+                left_us = max(asked_us, self.answered_us) + allowed_us - driver.awake_us
+                if left_us <= 0:
                     name = getattr(request, "__name__", "lock")
                     raise Violation(f"{name}{arguments} exceeds the timeout of {self._timeout_seconds} s")
-                driver.loop.after(limit_us - driver.awake_us, check)
+                driver.loop.after(left_us, check)
 
         check()
         try:

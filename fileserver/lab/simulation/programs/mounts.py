@@ -17,8 +17,8 @@ from typing import Final, TypeVar
 
 import attrs
 
-from fileserver.client.errors import ClientError
-from fileserver.client.session import Event, PipeliningSession
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
+from fileserver.client.session import Event, PipeliningSession, Reply
 from fileserver.lab.simulation.checks.mounts import CELL_BYTES, UNCERTAIN, Action, Call, Holder, Verb
 from fileserver.lab.simulation.checks.requests import MOUNTED, Violation
 from fileserver.lab.simulation.cluster.server import SimulatedServer
@@ -29,6 +29,7 @@ from fileserver.lab.simulation.programs.program import THINK_US_MAX, TIMEOUT_SEC
 from fileserver.mount.file_system import FileSystem
 from fileserver.mount.interface import FileLock, Process
 from fileserver.mount.options import Options
+from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
 LEAVES: Final = (b"a", b"b", b"f", b"g")
@@ -41,6 +42,22 @@ PROMPT_SECONDS: Final = 0.3
 """How soon an open file follows a change, if nothing is faulty."""
 PAUSE_US_MAX: Final = 14_000_000
 LIFE_SECONDS_MAX: Final = 40
+
+
+class _Session(PipeliningSession):
+    """Tells a kernel when the cluster answers. Renewals of the lease don't count, since no call waits for them."""
+
+    kernel: Kernel
+    clock: SimulatedDriver
+
+    async def call(self, request: Request, timeout_seconds: float | None = None) -> Reply:
+        try:
+            reply = await super().call(request, timeout_seconds)
+        except (NoSuchFileError, VersionError, BadRequestError):
+            self.kernel.answered_us = self.clock.awake_us
+            raise
+        self.kernel.answered_us = self.clock.awake_us
+        return reply
 
 
 class Mount:
@@ -63,7 +80,8 @@ class Mount:
         """Whether nothing excuses an error or a delay."""
         timeout_seconds = self.driver.rng.choice(TIMEOUT_SECONDS)
         self.kernel: Final = Kernel(self.driver, timeout_seconds)
-        self._session: Final = PipeliningSession(self.driver, self.driver.addresses, timeout_seconds, name.encode())
+        self._session: Final = _Session(self.driver, self.driver.addresses, timeout_seconds, name.encode())
+        self._session.kernel, self._session.clock = self.kernel, self.driver
         mounted = Options(MOUNTED, date_ns=lambda: environment.loop.now_us * 1000, report=partial(self.tell, "mount"))
         self.kernel.file_system = FileSystem(self._session, self.kernel, mounted)
 
@@ -152,7 +170,10 @@ class CheckedProcess:
     async def rename(self, path: bytes, new_path: bytes, *, may_replace: bool = True) -> None:
         """Give something another path."""
         call, process = self._begin("rename", path, new_path, flags=0 if may_replace else os.O_EXCL)
-        await self._change(self._kernel.rename(process, path, new_path, may_replace=may_replace), call)
+        if await self._result(self._kernel.rename(process, path, new_path, may_replace=may_replace), call):
+            self._checker.succeeds(call)
+        else:
+            self._checker.is_skipped(call)
 
     async def list_directory(self, path: bytes) -> list[bytes]:
         """Return the names in a directory."""
