@@ -22,8 +22,14 @@ _STAT = Stat(7, 2**62, 0o100644, 2**40, 1, 2**32 - 2, 0, 0, -1, 0, 2**63, 60)
 _HANDLE = 9
 _REPLY_BYTES = {
     **dict.fromkeys((Opcode.LOOKUP, Opcode.SYMLINK, Opcode.MKNOD, Opcode.MKDIR), 128),
-    Opcode.GETATTR: 104, Opcode.SETATTR: 104, Opcode.OPEN: 16, Opcode.OPENDIR: 16, Opcode.CREATE: 144,
-    Opcode.WRITE: 8, Opcode.STATFS: 80, Opcode.GETLK: 24,
+    Opcode.GETATTR: 104,
+    Opcode.SETATTR: 104,
+    Opcode.OPEN: 16,
+    Opcode.OPENDIR: 16,
+    Opcode.CREATE: 144,
+    Opcode.WRITE: 8,
+    Opcode.STATFS: 80,
+    Opcode.GETLK: 24,
 }
 """The sizes of the structures in ``linux/fuse.h``. The other replies are empty, except for that with a listing."""
 
