@@ -87,10 +87,12 @@ def test_the_unit_serves_a_container_across_a_crash(cluster: testing.Cluster, cl
         start; first=$!
         install -d -o 1000 $DIR/app
         as 1001 touch $DIR/app/file 2>/dev/null || echo "another user is refused"
-        mkdir /mnt/volume
+        mkdir /mnt/volume /mnt/direct
         unshare --mount --propagation slave sh -ec '
             mount --rbind /mnt/shop /mnt/volume
+            mount --rbind /mnt/shop/data /mnt/direct
             for word in before after; do
+                ls /mnt/direct 2>/dev/null || echo "a bind of the mount itself is dead"
                 setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "echo $word >>/mnt/volume/data/app/file"
                 echo >/mnt/done
                 read -r _ </mnt/go
@@ -109,7 +111,8 @@ def test_the_unit_serves_a_container_across_a_crash(cluster: testing.Cluster, cl
         manager.settimeout(0)
         done = run(script, QUINTET_SERVERS=cluster.servers[0], NOTIFY_SOCKET=f"@{manager.getsockname()[1:].decode()}")
         mounted = "mounted shop/ on /mnt/shop/data"
-        expected = [mounted, "another user is refused", "status 137", mounted, "1000", "0"]
+        expected = [mounted, "another user is refused", "app", "status 137"]
+        expected += [mounted, "a bind of the mount itself is dead", "1000", "0"]
         assert done.stdout.splitlines() == expected, done.stderr
         assert manager.recv(100) == b"READY=1"
     assert client.read("shop/app/file").content == b"before\nafter\n"
