@@ -37,6 +37,7 @@ from fileserver.lab.cli.bench_disk import disk
 from fileserver.lab.cli.bench_large_files import large_files
 from fileserver.lab.cli.bench_mount import mount
 from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, show, tell, to_json
+from fileserver.lab.cli.bench_patches import patches
 from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
 from fileserver.lab.cli.bench_scale import scale
@@ -55,6 +56,7 @@ _OTHERS = {
     "disk": disk,
     "large-files": large_files,
     "scale": scale,
+    "patches": patches,
     "mount": mount,
 }
 _READ_PERCENTS = {"write": 0, "read": 100, "mixed": READ_PERCENT_MIXED}
@@ -185,7 +187,7 @@ def measure_one(
 
     Instead of KIND, there can be a command: "suite" measures many loads, "steps" the steps of a request, "profile"
     where the servers' time goes, "redis" a Redis server for comparison, "disk" the disk alone, "large-files" more
-    content than fits in memory, "scale" how costs grow with the files, and
+    content than fits in memory, "scale" how costs grow with the files, "patches" random writes into one file, and
     "mount" programs that use a mount. See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
