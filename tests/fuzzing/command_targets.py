@@ -17,6 +17,7 @@ from fileserver.model.commands import (
     Checkpoint,
     CheckPrefix,
     CheckTags,
+    Compact,
     CompleteUpload,
     Copy,
     CopyPart,
@@ -30,6 +31,7 @@ from fileserver.model.commands import (
     ImportVersion,
     Increment,
     MarkDeleted,
+    Patch,
     Prepend,
     Proposal,
     Purge,
@@ -51,6 +53,7 @@ from fileserver.model.commands import (
     SetTags,
     SetUser,
     StageBlob,
+    Truncate,
     Write,
 )
 from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
@@ -145,6 +148,12 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
         *map(propose, (SetLocks(b"a", 1, b"one", b"s0-5,x7-8"), SetLocks(b"a", 1, b"two", b"c4-5"))),
         *map(propose, (SetLocks(b"gone", 9, b"two", b"x0-1"), CheckLease(b"one"), SetLease(b"", b"one", 0, False))),
     ),
+    (_KEEP, together(*map(propose, (Patch(b"a", 1, b"x", 99), Truncate(b"a", 50, 99)))), propose(Revert(b"a", 1))),
+    (
+        *(part(7, b"x" * 40), propose(SealStaging(7, 40)), write(b"big", 7)),
+        *map(propose, (Patch(b"big", 9, b"y", 99), Truncate(b"big", 20, 99), Compact(b"big", 0, bytes(32), b"x" * 9))),
+    ),
+    (begin_import(b"backup", 9), propose(ImportVersion(b"old", bytes(4), 1, b"66,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 1, b"18,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )

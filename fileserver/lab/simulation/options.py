@@ -68,6 +68,8 @@ class Load:
     """The fraction of writes that give the file flags, as memcached's clients do, unless the client is insistent."""
     folders: float = 0.0
     """The fraction of requests that copy, rename, or use folders; and of files with odd names, or with attributes."""
+    edits: float = 0.0
+    """The fraction of requests that patch or truncate files."""
     programs: int = 0
     """The number of programs that make requests with the product's client, and cancel some."""
     followers: int = 0

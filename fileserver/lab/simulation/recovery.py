@@ -26,7 +26,7 @@ from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
 from fileserver.model.contents import size_of
 from fileserver.model.files import attributes_bytes
-from fileserver.store.files.history import CHANGE_BYTES
+from fileserver.store.files.history import CHANGE_BYTES, EDITED_SHARE
 from fileserver.store.files.stored_file import StoredFile, as_file
 from fileserver.store.formats.snapshot_chunks import CLIENTS, PURGED, QUOTAS, RULES, USERS
 from fileserver.store.store import Store
@@ -235,6 +235,7 @@ class _Recovery:
         history = server.store.history
         needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
         needed_bytes += min(history.runs.large_bytes, history.limit_bytes)
+        needed_bytes += min(history.runs.edited_bytes, history.limit_bytes // EDITED_SHARE)
         # Replaced content may be older than the history, and has a budget of its own.
         needed_bytes += min(history.replaced_bytes, history.limit_bytes + history.kept_bytes)
         if state_bytes > needed_bytes:

@@ -27,6 +27,7 @@ from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.programs.followers import MirroringProgram, ObservingProgram, WatchingProgram
 from fileserver.lab.simulation.programs.locks import LockingProgram, OldLockingProgram
+from fileserver.lab.simulation.programs.mounts import MountingProgram
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
@@ -34,7 +35,7 @@ from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.blobs import BLOCK_BYTES
 from fileserver.server.service import staging
-from fileserver.store import changes, staging_table
+from fileserver.store import changes, compaction, staging_table
 from fileserver.store.kept import rule_table
 from raftnode.node import entry_gate
 
@@ -96,6 +97,7 @@ class Simulation:
                 ((LockingProgram, LockingProgram, OldLockingProgram), load.lockers),
                 ((ObservingProgram,), min(load.lockers, 1)),
                 ((MirroringProgram, WatchingProgram), load.followers),
+                ((MountingProgram,), load.mounts),
             )
             for number, kind in zip(range(count), cycle(kinds))
         ]
@@ -113,6 +115,7 @@ class Simulation:
         # No setting, since all replicas must agree on it, and so must the tools that replay their logs.
         with (
             patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS),
+            patch.object(compaction, "MEMORY_BYTES_MAX", 4000),  # A patch or two make a file due.
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
             # The model knows all gaps exactly.
             patch.multiple(rule_table, GAPS_MAX=1 << 30, NAMES_WITH_GAPS_MAX=1 << 30),

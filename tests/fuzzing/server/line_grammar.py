@@ -103,7 +103,7 @@ _FIELDS: Final = {
     "content": templates.CONTENT,
     "exptime": templates.SECONDS,
     **dict.fromkeys(("version", "after", "to", "at", "before", "when"), templates.VERSION),
-    **dict.fromkeys(("first", "count", "flags", "id"), templates.NUMBER),
+    **dict.fromkeys(("first", "count", "flags", "id", "offset", "size"), templates.NUMBER),
     **dict.fromkeys(("bytes", "files"), Field((b"0", b"100000"), NUMBERS)),
     "from": Field((templates.RECENT, b"a/"), (*NUMBERS, *WORDS)),
     "index": Field((b"0",), NUMBERS),
@@ -201,6 +201,7 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         "begin\r\ncheck-identity a/1 {identity}\r\nset-attributes {name}\r\ncommit\r\nfind {identity}\r\n",
         "lease one 9 1\r\nset-locks {name} 1 one {numbytes}\r\n{spans_content}\r\nlocks one 1\r\n",
         "lease two 9 1\r\nset-locks a/1 {identity} two 4\r\nx0-9\r\nbegin\r\ncheck-lease {lease}\r\ncommit\r\n",
+        "keep 1 0 0 a/\r\nbegin\r\npatch a/large {offset} 1\r\nx\r\ntruncate a/large {size}\r\ncommit\r\n",
         "checkpoint now\r\nstatus\r\ncompare now {other}\r\n",
     ]
     fields = {**_FIELDS, "members_content": _members(server)}

@@ -36,6 +36,8 @@ def _joined(source: bytes, size: int, copies: int) -> bytes:
 _STEPS: Final[tuple[Callable[[Random], bytes], ...]] = (
     lambda _: _joined(b"s/f", MAX_FILE_BYTES // 2, 2),
     lambda random: _change(b"append s/f", random.choice((b"x", bytes(200), TEXT[:200]))),
+    lambda random: _change(b"patch s/f %d" % random.randrange(MAX_FILE_BYTES), random.choice((b"", TEXT[:200]))),
+    lambda random: b"truncate s/f %d\r\n" % random.randrange(MAX_FILE_BYTES),
     lambda _: b"copy s/f s/d/0\r\nrename s/d/0 s/f\r\n",
     lambda _: (
         _change(b"attributes", _MANY_ATTRIBUTES) + b"copy s/f s/f\r\n" + b"copy s/f s/d/1\r\nrename s/d/1 s/f\r\n" * 20

@@ -13,7 +13,7 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.blobs import Blob, BlobId, BlobIds
 from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
 from fileserver.model.files import File
-from fileserver.store.kept.row import KEPT
+from fileserver.store.kept.row import EDITED, KEPT
 from fileserver.store.store import Store
 
 
@@ -45,12 +45,16 @@ def check_quotas(server_id: int, store: Store) -> None:
     for quota in store.quotas if store.cluster_version >= 3 else ():
         files = filter(None, map(store.lookup, store.table.names_with(quota.prefix)))
         ropes = [pieces_of(file.content) for file in files]
-        ropes += [pieces_of(row.content) for row in store.kept.index.rows_with(quota.prefix, KEPT)]
+        rows = [*store.kept.index.rows_with(quota.prefix, KEPT)]
+        ropes += [pieces_of(row.content) for row in rows if not row.flags & EDITED]
+        records = [row for row in rows if row.flags & EDITED]  # They share blobs, so their content tells no charge.
         uploads = [upload.parts.values() for upload in store.multipart.copy() if upload.name.startswith(quota.prefix)]
         ropes += [tuple(piece for part in parts for piece in pieces_of(part.content)) for parts in uploads]
-        held_bytes = sum(it.size for it in {extent.blob.id for rope in ropes for extent in extents_of(rope)})
-        counted_bytes = quota.used_bytes + quota.unused_bytes
-        if not held_bytes <= counted_bytes == sum(size_of(rope) + unused_bytes(rope) for rope in ropes):
+        contents = *ropes, *(row.content for row in records)
+        held_bytes = sum(it.size for it in {extent.blob.id for each in contents for extent in extents_of(each)})
+        recounted_bytes = sum(size_of(rope) + unused_bytes(rope) for rope in ropes)
+        recounted_bytes += sum(row.charged_bytes for row in records)
+        if not held_bytes <= quota.used_bytes + quota.unused_bytes == recounted_bytes:
             raise Violation(f"server {server_id} has {quota}, whose content holds {held_bytes} bytes of blobs")
 
 

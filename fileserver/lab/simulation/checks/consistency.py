@@ -57,6 +57,7 @@ from fileserver.model.commands import (
     Cas,
     Command,
     Delete,
+    Patch,
     RequestId,
     Result,
     SetBucket,
@@ -64,6 +65,7 @@ from fileserver.model.commands import (
     SetTags,
     StageBlob,
     Touch,
+    Truncate,
     Write,
     name_in,
 )
@@ -269,7 +271,7 @@ class ConsistencyChecker:
             if self.scripted_changes.setdefault(proposal.once, applied) is not applied:
                 raise Violation(f"a change was made twice: {applied}")
             return
-        if not proposal.is_transaction and not isinstance(commands[0], (Write, Cas, Append)):
+        if not proposal.is_transaction and not isinstance(commands[0], (Write, Cas, Append, Patch)):
             if isinstance(commands[0], Delete | Touch | FolderCommand):
                 self._others[commands[0], applied.client].append(applied)
             if isinstance(commands[0], FolderCommand) and isinstance(applied.outcome, int):
@@ -302,7 +304,7 @@ class ConsistencyChecker:
 
     def _as_sent(self, command: Command) -> Command:
         """Return a command with its content in one piece, and without the limit that a server has added."""
-        has_limit = isinstance(command, Append) and command.size_max in self.max_file_bytes
+        has_limit = isinstance(command, Append | Patch | Truncate) and command.size_max in self.max_file_bytes
         return in_one_piece(replace(command, size_max=0) if has_limit else command)
 
     # Called as clients send requests and get replies

@@ -10,6 +10,7 @@ be forgotten once they are a few seconds old. What a file was before an append m
 From cluster version 3 on, only small content can make a server forget changes, and that of a copy or a rename only once
 it is replaced. A change may lack its content if that is too large for the limit. Large content may also go once no
 file has it any more, if it exceeds the limit together with the large content that files have lost since.
+What a patch has replaced may go at any time, but never makes a server forget anything else.
 """
 
 from __future__ import annotations
@@ -173,7 +174,7 @@ class HistoryChecker:
         if (loss := self._loss_of(version, kept)) is None:
             return False
         by, content = loss
-        if self._is_too_large(content) or by in model.forgotten_deletes:
+        if self._is_too_large(content) or by in model.forgotten_deletes or by in model.edits:
             return True
         lost_since = sum(
             len(other)

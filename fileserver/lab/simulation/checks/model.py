@@ -33,6 +33,7 @@ from fileserver.lab.simulation.checks.requests import (
 from fileserver.lab.simulation.checks.users import UsersModel
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Aborted, Command, Proposal, name_in
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import (
     DENIED,
     NO_UPLOAD,
@@ -186,7 +187,9 @@ class FilesModel:
         self.equal_copies: set[int] = set()
         """The copies from another file among these. Servers see no equality in large content of different blobs."""
         self.assembled: set[bytes] = set()
-        """The content of all completed multipart uploads. Even if it is short, it may be in blobs."""
+        """The content of completed multipart uploads and of edited large files. Even if short, it may be in blobs."""
+        self.edits: set[int] = set()
+        """The patches and truncations that have kept some of their file. What they replace has its own budget."""
         self.transactions: list[range] = []
         """The versions that were given out together. A single change or expiry is a transaction of its own."""
         self.kept = KeptModel()
@@ -372,6 +375,7 @@ class FilesModel:
         self.replaced.pop(self.version, None)  # An undone change may have had this version.
         self.moved.pop(self.version, None)
         self.links.discard(self.version)
+        self.edits.discard(self.version)
         self.equal_copies.discard(self.version)
         if old.version:
             self.replaced[old.version] = self.version, old.content
@@ -472,7 +476,7 @@ class FilesModel:
                     self._staged_at_us[session, command.target] = self.clock_us
                 if (session, command.staging) in self.expired_stagings:
                     self.expired_stagings.add((session, command.target))
-            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealStaging)):
+            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealStaging, c.Compact)):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 
@@ -513,9 +517,22 @@ class FilesModel:
         content = old.content[:offset].ljust(offset, b"\0") + data + rest
         attributes = _merged(_after_edit(old.attributes), command.attributes)
         new = FileState(0, 0, content, old.deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
+        if content and (
+            max(len(old.content), len(content)) > PIECE_BYTES or old.content.startswith((*self.assembled,))
+        ):
+            self.assembled.add(content)
         if data and offset == len(old.content):
-            return self._record(index, EventKind.APPEND, command.name, new, data)
-        return self._record(index, EventKind.WRITE, command.name, new, content)
+            self._record(index, EventKind.APPEND, command.name, new, data)
+        else:
+            self._record(index, EventKind.WRITE, command.name, new, content)
+            if old.content and (offset or rest):
+                self.edits.add(self.version)
+        # Rules don't keep what a file was between two commands of a transaction if the second is a patch.
+        if earlier := next((it for it in self._effects if it.version == old.version), None):
+            self._effects.remove(earlier)
+            last = self._effects.pop()
+            self._effects.append(last._replace(old=earlier.old, is_append=earlier.is_append and last.is_append))
+        return self.version
 
     def _lasting_identity(self, file: FileState) -> int:
         return file.identity if self.cluster_version >= 3 else 0
@@ -803,7 +820,7 @@ def _written_by(command: Command) -> tuple[bytes, ...]:
     """Return the names and prefixes that a command needs permission to write."""
     if isinstance(command, (c.Rename, c.RenameAll)):
         return command.name, command.target
-    if isinstance(command, c.SetAttributes):
+    if isinstance(command, c.SetAttributes | c.Patch | c.Truncate):
         return (command.name,)
     if isinstance(command, c.Copy | c.CopyPart | c.CopyVersion):
         return (command.target,)

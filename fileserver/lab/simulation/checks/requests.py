@@ -21,6 +21,7 @@ from fileserver.model.commands import (
     DeleteAll,
     DeleteVersion,
     MarkDeleted,
+    Patch,
     Purge,
     PutPart,
     Rename,
@@ -31,6 +32,7 @@ from fileserver.model.commands import (
     SetAttributes,
     SetRule,
     TransactionCommand,
+    Truncate,
     content_in,
     name_in,
 )
@@ -55,7 +57,7 @@ KeptCommand: TypeAlias = SetRule | Revert | RevertAll | CopyVersion | MarkDelete
 Operation: TypeAlias = (
     TransactionCommand | tuple[TransactionCommand, ...] | Read | ReadRange | Stat | Info | ListFiles | Log | ReadEntry
 )
-"""A tuple is a transaction. An `Append` has 0 as its limit, since the server sets that."""
+"""A tuple is a transaction. An edit has 0 as its limit, since the server sets that."""
 
 
 class Violation(AssertionError):
@@ -119,7 +121,7 @@ def attributes_in(command: Command) -> Attributes:
 def needs_upgrade(commands: Iterable[Command]) -> bool:
     """Return whether cluster version 1 must refuse these changes."""
     return any(
-        isinstance(each, FolderCommand | KeptCommand | CheckPrefix | CheckIdentity | SetAttributes)
+        isinstance(each, FolderCommand | KeptCommand | CheckPrefix | CheckIdentity | SetAttributes | Patch | Truncate)
         or attributes_in(each)
         or len(name_in(each)) > 250
         for each in commands

@@ -88,7 +88,9 @@ def _encode(what: Operation, once: bytes = b"") -> bytes:
         exptime = b" %d" % write.exptime if write.exptime else b""
         put = b"%bput-object %b %d%b\r\n%b" % (once, write.name, len(content), exptime, content)
         return b"%b\r\n%b" % (_with_json(b"attributes", write.attributes), put) if write.attributes else put
-    if isinstance(what, (Write, Cas, Copy)) and (attributes_in(what) or not getattr(what, "keeps_attributes", True)):
+    if isinstance(what, (Write, Cas, Copy, Patch)) and (
+        attributes_in(what) or not getattr(what, "keeps_attributes", True)
+    ):
         return b"%b\r\n%b" % (_with_json(b"attributes", attributes_in(what)), _encode_request(what, once))
     return _encode_request(what, once)
 

@@ -6,7 +6,7 @@ from collections import deque
 from itertools import islice
 from random import Random
 
-from fileserver.lab.simulation.checks.requests import FolderCommand, Operation, Request
+from fileserver.lab.simulation.checks.requests import FolderCommand, Operation, Request, bytes_in
 from fileserver.lab.simulation.environment import Environment
 from fileserver.model.commands import (
     ANY_VERSION,
@@ -18,11 +18,13 @@ from fileserver.model.commands import (
     Copy,
     Delete,
     DeleteAll,
+    Patch,
     Rename,
     RenameAll,
     RequestId,
     SetAttributes,
     Touch,
+    Truncate,
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES
@@ -109,6 +111,8 @@ class RequestSource:
 
     def _any_operation(self) -> Operation:
         rng, load = self._rng, self._environment.load
+        if load.edits and rng.random() < load.edits:
+            return self._edits()
         if rng.random() < load.transactions:  # The write makes its content unique.
             kinds = rng.choices((Write, Cas, Append, Delete), (5, 2, 2, 1), k=rng.randint(1, 3))
             first, *others = (self._change(kind, self._any_name()) for kind in (Write, *kinds))
@@ -137,6 +141,24 @@ class RequestSource:
         name, version = self._seen[-1] if self._seen else (self._any_name(), 1)
         changes = tuple((key, rng.choice((text, "", "other"))) for key, text in self._any_attributes())
         return (CheckIdentity(name, version), SetAttributes(name, changes))[rng.random() < 0.4 :]
+
+    def _edits(self) -> Operation:
+        """Patch a file, or change it in several places as a database does. The patches make the content unique."""
+        rng, name = self._rng, self._any_name()
+        size = len(
+            self._environment.consistency.model.state_at(name, self._environment.consistency.known_index).content
+        )
+
+        def any_offset() -> int:
+            return rng.choice((0, size, rng.randrange(size + 9), rng.randrange(size + 9), rng.randrange(size + 9)))
+
+        patches = [Patch(name, any_offset(), bytes_in(self._change(Append, name)), 0) for _ in range(rng.randint(1, 3))]
+        patches[-1] = replace(patches[-1], attributes=self._any_attributes())
+        if rng.random() < 0.5:
+            return patches[-1]
+        others = [Truncate(name, any_offset(), 0), self._change(rng.choice((Write, Append)), name)]
+        commands = [*patches, *(each for each in others if rng.random() < 0.3)]
+        return tuple(rng.sample(commands, len(commands)))
 
     def _put(self) -> Operation:
         """Write a file if its bucket has files, as S3 does."""

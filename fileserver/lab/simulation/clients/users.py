@@ -166,10 +166,11 @@ class Operator(ConnectedClient):
         )
 
     def _any_quota(self) -> tuple[int, int, bytes]:
-        """Draw a quota. Ranges of large files count with their blobs, which only `check_quotas` knows."""
+        """Draw a quota. Only `check_quotas` knows what ranges of large files and undo records count."""
         bytes_max, files_max, prefix = self._rng.choice(_QUOTAS)
         load = self._environment.load
         has_ranges = load.big and (load.keepers or (load.uploaders and prefix.startswith(b"file-")))
+        has_ranges = has_ranges or (load.edits and (load.big or load.keepers))
         return 0 if has_ranges else bytes_max, files_max, prefix
 
     def _lose_connection(self) -> None:

@@ -38,6 +38,7 @@ from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.service.access import AccessControl
@@ -520,6 +521,11 @@ class SimulatedServer:
             content = (*self.blobs.tasks(), *(reclaimer.tasks() if self.environment.load.big else ()))
             pruner = pruner_for(self.store, self.node, self.runtime, self.backend.clock_us, self.wall_clock.read_us)
             pruning = (pruner.run,) if self.environment.load.keepers else ()
+            compactor = Compactor(
+                self.service, self.runtime.signal, self.runtime.sleep, lambda: self.node.raft.is_leader
+            )
+            if self.environment.load.edits:
+                content += (compactor.run,)
             for task in (*self.node.tasks(), *content, self.backend.watch, *others, *comparing, *pruning):
                 self.runtime.start(task)
             self._report_start()

@@ -35,8 +35,10 @@ LARGE_CONTENT: Final = 0.4
 """In this share of the runs, much of the content is large."""
 KEPT_VERSIONS: Final = 0.28
 """In this share of the runs that don't have thousands of files, rules keep versions."""
+EDITS: Final = 0.2
+"""In this share of them, files are patched."""
 BUCKETS: Final = 0.25
-"""In this share of those that also have folders, buckets have settings and files have tags."""
+"""In this share of those that have folders, buckets have settings and files have tags."""
 
 
 class BadSetting(ValueError):
@@ -235,6 +237,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("users", _Part.LOAD, "users", _Whole(0, 1_000)),
         Setting("flagged", _Part.LOAD, "flagged", _Share()),
         Setting("folders", _Part.LOAD, "folders", _Share()),
+        Setting("edits", _Part.LOAD, "edits", _Share()),
         Setting("programs", _Part.LOAD, "programs", _Whole(0, 1_000)),
         Setting("followers", _Part.LOAD, "followers", _Whole(0, 1_000)),
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
@@ -269,6 +272,8 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, keepers=2)
     if Random(f"buckets {seed}").random() < BUCKETS and load.folders and not load.initial_files:
         load = attrs.evolve(load, publishers=2)
+    if Random(f"edits {seed}").random() < EDITS and not load.initial_files:
+        load = attrs.evolve(load, edits=0.3)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:

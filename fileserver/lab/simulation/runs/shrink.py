@@ -39,6 +39,7 @@ CALM: Mapping[str, Value] = {
     "keepers": 0,
     "publishers": 0,
     "mounts": 0,
+    "edits": 0.0,
     "old-servers": 0.0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
