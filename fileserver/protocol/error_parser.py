@@ -97,7 +97,12 @@ def parse_failure(text: str) -> NotApplied:
 def _split_name(text: str) -> tuple[str, Name]:
     """Separate a known explanation from the name of the file that follows it in the reply to ``commit``."""
     explanation, _, name = text.rpartition(" ")
-    return (explanation, name.encode()) if name and explanation in _PLAIN else (text, b"")
+    has_name = explanation in _PLAIN or (not _is_known(text) and _is_known(explanation))
+    return (explanation, name.encode()) if name and has_name else (text, b"")
+
+
+def _is_known(text: str) -> bool:
+    return _explanation(text)[0] is not Reason.OTHER
 
 
 def _explained(word: bytes, retry_seconds: bytes | None, text: str) -> Error:

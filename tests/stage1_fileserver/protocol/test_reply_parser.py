@@ -242,7 +242,16 @@ def test_errors_without_a_reason() -> None:
     assert parse(map(encode_error, sent)) == sent  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("error", [errors.NOT_FOUND, errors.WrongVersion(3), errors.TOO_LARGE, errors.DENIED])
+@pytest.mark.parametrize(
+    "error",
+    [
+        errors.NOT_FOUND,
+        errors.WrongVersion(3),
+        errors.TOO_LARGE,
+        errors.DENIED,
+        errors.Invalid(Reason.TOO_MANY_FILES, (5000,)),
+    ],
+)
 def test_a_refused_transaction_names_a_file(error: errors.Error) -> None:
     reply = encode_results([Aborted(error, 0)], [Proposal((Delete("é".encode()),), is_transaction=True)])
     assert parse([reply]) == [AbortedAt(error, "é".encode())]
