@@ -220,6 +220,10 @@ class NodeTable:
         elif node.name != name and node.file.version > file.version:
             return None
         self.update(node, name, file, generation)
+        if node.displaced is not None and not (node.is_directory or node.handles or node.edits):
+            # If the kernel found one node under both names, it would let the same rename succeed a second time.
+            self.lose(node)
+            return self.install(name, file, generation)
         return node
 
     def update(self, node: Node, name: Name, file: File, generation: int) -> None:
