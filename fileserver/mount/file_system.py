@@ -263,18 +263,20 @@ class FileSystem:
                 await self._contents.change(node, StatChange(size=0), may_defer=True)
         except OSError:
             file.drops = 0
-            await self.release(handle, None)
+            await self.release(handle)
             raise
         return Opened(handle, keeps_content, is_direct=is_writable and bool(flags & os.O_APPEND))
 
     async def flush(self, handle: int, lock_owner: int) -> None:
         """Save a file because a descriptor is closed, and release that process's ``fcntl`` locks on it."""
-        file = self._files[handle]
+        file, everything = self._files[handle], FileLock(lock_owner, is_exclusive=False)
         try:
             if file.is_writable:
                 await self._contents.save(file.node)
-        finally:
-            await self._locks.unlock(file.node, FileLock(lock_owner, is_exclusive=False))
+        except OSError:
+            self._locks.unlock_soon(file.node, everything)
+            raise
+        await self._locks.unlock(file.node, everything)
         if file.error is not None:  # This stays, since the descriptor may be a copy whose result nobody looks at.
             raise OSError(file.error.errno, file.error.strerror)
 
@@ -288,7 +290,7 @@ class FileSystem:
         if error is not None:
             raise OSError(error.errno, error.strerror)
 
-    async def release(self, handle: int, flock_owner: int | None) -> None:
+    async def release(self, handle: int) -> None:
         """End a handle, with all locks that were taken through it. This never fails."""
         file = self._files.pop(handle)
         node = file.node

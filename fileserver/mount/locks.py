@@ -75,6 +75,8 @@ class _File:
     users: int = 0
     """The calls in progress."""
     shrinker: Task | None = None
+    cleaner: Task | None = None
+    """The last task of `Locks.unlock_soon`."""
 
 
 class Locks:
@@ -98,7 +100,7 @@ class Locks:
 
     async def close(self) -> None:
         """End the background tasks. The claims end with the lease."""
-        tasks = [file.shrinker for file in self._files.values() if file.shrinker is not None]
+        tasks = [task for file in self._files.values() for task in (file.shrinker, file.cleaner) if task is not None]
         for task in tasks:
             task.cancel()
         for task in tasks:
@@ -112,6 +114,8 @@ class Locks:
         """Take a lock. Raises EAGAIN if it is held and the caller doesn't wait, and EINTR."""
         new = Holding(lock.owner, holdings.span_of(lock), handle, lock.pid)
         with self._using(node) as file:
+            if file.cleaner is not None:
+                await file.cleaner.join()
             former = holdings.modes_within(file.held, new.owner, new.span)
             if lock.is_flock and lock.is_exclusive and former == {Mode.SHARED}:
                 await self.unlock(node, lock)  # As on Linux. Two processes that upgrade would wait for each other.
@@ -125,7 +129,7 @@ class Locks:
                 await self._coherence.catch_up(file.version)
             except OSError:
                 if not former:
-                    await self.unlock(node, lock)
+                    self.unlock_soon(node, lock)
                 raise
 
     async def _acquire(self, file: _File, new: Holding, waits: bool, is_interrupted: Callable[[], bool]) -> None:
@@ -232,6 +236,20 @@ class Locks:
     async def unlock(self, node: Node, lock: FileLock) -> None:
         """Release what an owner has locked of a range."""
         await self._release(node, lambda held: holdings.without(held, lock.owner, holdings.span_of(lock)))
+
+    def unlock_soon(self, node: Node, lock: FileLock) -> None:
+        """Unlock in the background, for a call that has timed out and mustn't wait for another timeout."""
+        file = self._files.get(node.identity)
+        if file is None or not holdings.modes_within(file.held, lock.owner, holdings.span_of(lock)):
+            return
+        earlier = file.cleaner
+
+        async def clean() -> None:
+            if earlier is not None:
+                await earlier.join()
+            await self.unlock(node, lock)
+
+        file.cleaner = self._driver.spawn(clean, "unlock")
 
     async def release(self, node: Node, handle: int) -> None:
         """Release all that was locked or taken through a handle."""

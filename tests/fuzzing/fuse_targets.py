@@ -66,7 +66,7 @@ class _Files:
         self.handles[_HANDLE] += 1
         return _HANDLE
 
-    async def release(self, handle: int, _owner: int | None) -> None:
+    async def release(self, handle: int) -> None:
         self.release_directory(handle)
 
     def release_directory(self, handle: int) -> None:
@@ -125,7 +125,7 @@ def _run(data: bytes) -> Hashable:
 
 def _examples() -> list[bytes]:
     lock = wire.LOCK_IN.pack(_HANDLE, 5, 0, 99, 1, 1234, 0)
-    release = wire.RELEASE_IN.pack(_HANDLE, wire.RELEASE_UNLOCKS, 5)
+    release = wire.RELEASE_IN.pack(_HANDLE, 0, 5)
     bodies = {
         **dict.fromkeys((Opcode.LOOKUP, Opcode.UNLINK, Opcode.RMDIR), b"name\0"),
         **dict.fromkeys((Opcode.GETATTR, Opcode.READLINK, Opcode.STATFS, Opcode.OPENDIR), b""),

@@ -109,7 +109,7 @@ class Operations:
     async def undo(self, request: Request, reply: bytes) -> None:
         """Give back the handle and the lookups in a reply that the kernel never got."""
         if request.opcode in {Opcode.OPEN, Opcode.CREATE}:
-            await self._files.release(wire.OPEN_OUT.unpack(reply[-wire.OPEN_OUT.size :])[0], None)
+            await self._files.release(wire.OPEN_OUT.unpack(reply[-wire.OPEN_OUT.size :])[0])
         elif request.opcode == Opcode.OPENDIR:
             self._files.release_directory(wire.OPEN_OUT.unpack(reply)[0])
         elif request.opcode == Opcode.READDIRPLUS:
@@ -225,8 +225,7 @@ class Operations:
         return b""
 
     async def _release(self, request: Request) -> bytes:
-        handle, flags, owner = wire.RELEASE_IN.unpack_from(request.body)
-        await self._files.release(handle, owner if flags & wire.RELEASE_UNLOCKS else None)
+        await self._files.release(*wire.NUMBER.unpack_from(request.body))
         return b""
 
     # Open directories

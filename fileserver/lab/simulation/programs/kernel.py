@@ -345,7 +345,7 @@ class Kernel:
         """Close a file. A process is the owner of its locks, and RELEASE follows in the background."""
 
         async def release() -> None:
-            await self._ask(self.file_system.release, file.opened.handle, file.process.pid)
+            await self._ask(self.file_system.release, file.opened.handle)
             del self._in_use[file]
 
         try:
