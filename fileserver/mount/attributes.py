@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from fileserver.model.files import MTIME_ATTRIBUTE, Attributes
 from fileserver.model.metadata import (
     MODE_ATTRIBUTE,
+    PERMISSIONS,
     USUAL_DIRECTORY_PERMISSIONS,
     attributes_for,
     format_mode,
@@ -49,8 +50,9 @@ def metadata_in(attributes: Mapping[str, str], date_ns: int, options: Options, *
     mtime_ns, ctime_ns, atime_ns = (_time(attributes, key) for key in (MTIME_ATTRIBUTE, _CTIME, _ATIME))
     if mtime_ns is None:  # An append or another protocol has changed the content, perhaps after the ctime was stored.
         mtime_ns, ctime_ns = date_ns, max(date_ns, ctime_ns or 0)
+    mode = _mode(attributes, is_directory=is_directory)
     return Metadata(
-        _mode(attributes, is_directory=is_directory),
+        mode | PERMISSIONS if stat.S_ISLNK(mode) else mode,
         _number(attributes, _UID, options.uid),
         _number(attributes, _GID, options.gid),
         _number(attributes, _DEVICE, 0),
