@@ -61,6 +61,13 @@ def until(is_true: Callable[[], object], seconds: float = END_SECONDS) -> None:
         time.sleep(0.01)
 
 
+def error_of(call: Callable[..., object], *arguments: object) -> int | None:
+    """Return the error number with which a call fails."""
+    with pytest.raises(OSError) as raised:  # noqa: PT011 - the caller checks the number
+        call(*arguments)
+    return raised.value.errno
+
+
 def python(script: str, *arguments: str | Path) -> Process:
     """Start a script that needs only the standard library, with pipes for its input and output."""
     command = [sys.executable, "-I", "-S", "-c", script, *arguments]

@@ -1,54 +1,18 @@
 """Waiters and observers don't download the files next to their lock, or a large file in its place."""
 
-import socket
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
 from itertools import islice
 
 import pytest
 
 from fileserver import testing
-from fileserver.client import Address, BadRequestError, Client, Leader
+from fileserver.client import BadRequestError, Client, Leader
 from tests.stage4_cluster.client.test_locks import LONG, lined_up, name, taker  # noqa: F401 - `name` is a fixture
+from tests.support.relay import Relay
 
 # The tests use the imported fixture.
 # ruff: noqa: F811
 
 LARGE = bytes(2 << 20)
-
-
-class Relay:
-    """Leads to a server, and counts the bytes of its replies."""
-
-    def __init__(self, server):
-        self.received_bytes = 0
-        self._server = server
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self.address = Address(*self._listener.getsockname())
-        self._thread = threading.Thread(target=self._accept)
-        self._thread.start()
-
-    def close(self):
-        self._listener.shutdown(socket.SHUT_RDWR)
-        self._thread.join()
-        self._listener.close()
-
-    def _accept(self):
-        with ExitStack() as sockets, ThreadPoolExecutor(50) as threads, suppress(OSError):
-            while True:
-                near = sockets.enter_context(self._listener.accept()[0])
-                far = sockets.enter_context(socket.create_connection((self._server.host, self._server.port)))
-                threads.submit(self._pump, near, far, is_reply=False)
-                threads.submit(self._pump, far, near, is_reply=True)
-
-    def _pump(self, source, target, is_reply):
-        with suppress(OSError):
-            while data := source.recv(65536):
-                self.received_bytes += is_reply * len(data)
-                target.sendall(data)
-        with suppress(OSError):
-            target.shutdown(socket.SHUT_RDWR)
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,6 @@ import re
 import stat
 import subprocess
 import sys
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -20,19 +19,13 @@ import pytest
 
 from fileserver.client import Client
 from tests.support.clusters import noise
-from tests.support.mounts import Mounted, until
+from tests.support.mounts import Mounted, error_of, until
 from tests.support.processes import Process
 
 libc = ctypes.CDLL(None, use_errno=True)
 KERNEL = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
 AT_FDCWD = -100
 RENAME_NOREPLACE, RENAME_EXCHANGE = 1, 2
-
-
-def error_of(call: Callable[..., object], *arguments: object) -> int | None:
-    with pytest.raises(OSError) as raised:  # noqa: PT011 - the caller checks the number
-        call(*arguments)
-    return raised.value.errno
 
 
 def checked(result: int) -> None:

@@ -1,0 +1,143 @@
+"""Renaming and removing, above all while writes are unsaved or another machine does the same."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from threading import Barrier, Event
+
+import pytest
+
+from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from tests.support.mounts import error_of
+
+
+def names_in(client, folder):
+    return [each.name.decode().removeprefix(folder) for each in client.list(folder)]
+
+
+def test_unsaved_writes_never_reach_the_file_that_has_replaced_theirs(a, client, folder):
+    with open(a / "file", "wb", buffering=0) as old:
+        old.write(b"old and longer")
+        (a / "download").write_bytes(b"new")
+        os.rename(a / "download", a / "file")
+        old.write(b"!")
+    assert client.read(f"{folder}file").content == b"new"
+
+
+def test_a_removed_directory_does_not_come_back_with_a_late_save(a, client, folder):
+    (a / "lock.tmp").mkdir()
+    with open(a / "lock.tmp/owner", "wb", buffering=0) as file:
+        file.write(b"unsaved")
+        os.rename(a / "lock.tmp", a / "lock")
+        shutil.rmtree(a / "lock")
+    assert names_in(client, folder) == [""]
+
+
+def test_a_rename_before_the_close_publishes_what_was_written(a, b):
+    with open(a / "draft", "wb", buffering=0) as file:
+        file.write(b"first")
+        os.rename(a / "draft", a / "final")
+        assert (b / "final").read_bytes() == b"first"
+        file.write(b", second")
+    assert os.listdir(b) == ["final"]
+    assert (b / "final").read_bytes() == b"first, second"
+
+
+def test_an_unlinked_file_works_until_it_is_closed(a, b):
+    (b / "file").write_bytes(b"saved content")
+    with open(a / "file", "r+b", buffering=0) as file:
+        os.unlink(a / "file")
+        (b / "file").write_bytes(b"another")
+        file.truncate(5)
+        os.fchmod(file.fileno(), 0o600)
+        os.pwrite(file.fileno(), b"!", 6)
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        status = os.fstat(file.fileno())
+        assert (file.read(), status.st_nlink, status.st_mode & 0o777) == (b"saved\0!", 0, 0o600)
+    assert (a / "file").read_bytes() == b"another"
+
+
+def test_a_name_that_is_replaced_all_the_time_can_always_be_opened(a, client, folder):
+    client.write(f"{folder}current", b"0" * 10)
+    done = Event()
+
+    def replace():
+        number = 0
+        while not done.is_set():
+            number += 1
+            client.write(f"{folder}current", b"%010d" % number)
+
+    with ThreadPoolExecutor() as threads:
+        replacing = threads.submit(replace)
+        try:
+            numbers = [int((a / "current").read_bytes()) for _ in range(100)]
+        finally:
+            done.set()
+        replacing.result()
+    assert numbers == sorted(numbers)
+
+
+def test_only_one_machine_wins_the_same_rename(a, b):
+    jobs, barrier = [f"job-{number}" for number in range(30)], Barrier(2)
+    for job in jobs:
+        (a / job).touch()
+
+    def claim(directory):
+        won = []
+        for job in jobs:
+            (directory / job).stat()
+            barrier.wait()
+            try:
+                os.rename(directory / job, directory / f"{job}.taken")
+                won.append(job)
+            except FileNotFoundError:
+                pass
+        return won
+
+    with ThreadPoolExecutor() as threads:
+        first, second = threads.map(claim, (a, b))
+    assert sorted(first + second) == sorted(jobs)
+
+
+def test_a_directory_without_a_marker_outlasts_its_last_file(a, b, client, folder):
+    for name in ("one", "two"):
+        client.write(f"{folder}photos/{name}", b"")
+    before = (a / "photos").stat()
+    os.unlink(a / "photos/one")
+    assert names_in(client, folder) == ["", "photos/two"]
+    os.rename(a / "photos/two", a / "two")
+    assert os.listdir(b / "photos") == []
+    after = (a / "photos").stat()
+    assert (after.st_ino, after.st_mode) == (before.st_ino, before.st_mode)
+    os.rmdir(b / "photos")
+    assert names_in(client, folder) == ["", "two"]
+
+
+def test_a_directory_hides_a_file_with_its_name_whatever_sorts_between_them(a, client, folder):
+    for name in ("x", "x y", "x-1", "x.txt", "x/inside", "y", "y-1", "y-2", "y-3", "z%", "z%201", "z%202", "z%203"):
+        client.write(folder + name.replace(" ", "%20"), b"")
+    assert [(a / name).is_dir() for name in ("x", "y")] == [True, False]
+    assert (a / "z%").is_file()
+    assert os.listdir(a).count("x") == 1
+
+
+def test_too_many_files_are_left_to_mv(a, client, folder):
+    for first in range(0, BY_PREFIX_FILES_MAX + 1, 1000):
+        with client.transaction() as transaction:
+            for number in range(first, min(first + 1000, BY_PREFIX_FILES_MAX + 1)):
+                transaction.write(f"{folder}many/{number}", b"")
+    assert error_of(os.rename, a / "many", a / "moved") == errno.EXDEV
+    assert (os.listdir(a), len(os.listdir(a / "many"))) == (["many"], BY_PREFIX_FILES_MAX + 1)
+
+
+@pytest.mark.parametrize(
+    ("leaf", "number"), [("\udcff", errno.EILSEQ), ("x" * 256, errno.ENAMETOOLONG), ("x" * 255, errno.ENAMETOOLONG)]
+)
+def test_impossible_names_are_refused(a, leaf, number):
+    deep = a.joinpath(*["d" * 255] * 3)
+    deep.mkdir(parents=True)
+    assert error_of((deep / leaf).touch) == number

@@ -1,0 +1,165 @@
+"""The mount's files are ordinary files, and the cluster's limits become error numbers."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import signal
+import sqlite3
+import stat
+from contextlib import closing, suppress
+
+import pytest
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.support.clusters import noise
+from tests.support.mounts import error_of, until
+
+DATE_NS = 1_600_000_000_123_456_789
+
+
+def described(root):
+    return {
+        str(path.relative_to(root)): (status.st_mode, path.is_dir() or (status.st_size, status.st_mtime_ns))
+        for path in root.rglob("*")
+        for status in [path.lstat()]
+    }
+
+
+def fill(root):
+    (root / "private").mkdir(0o700)
+    (root / "private/a b%20.sh").write_text("true")
+    (root / "private/a b%20.sh").chmod(0o750)
+    (root / "link").symlink_to("private")
+    os.utime(root / "private/a b%20.sh", ns=(DATE_NS, DATE_NS))
+
+
+def test_a_tree_from_put_looks_the_same(a, client, folder, tmp_path):
+    fill(tmp_path)
+    client.put(tmp_path, folder)
+    assert described(a) == described(tmp_path)
+    assert os.readlink(a / "link") == "private"
+
+
+def test_get_restores_a_tree_from_the_mount(a, client, folder, tmp_path):
+    fill(a)
+    client.get(folder, tmp_path)
+    assert described(tmp_path) == described(a)
+
+
+def test_an_edit_keeps_the_type_and_the_expiry_and_drops_the_checksum(a, client, folder):
+    attributes = {"content-type": "text/x-mine", "checksum-etag": "old"}
+    client.write(f"{folder}file", b"content", expires_in_seconds=1000, attributes=attributes)
+    (a / "file").write_text("edited")
+    info = client.info(f"{folder}file")
+    assert (info.attributes["content-type"], "checksum-etag" in info.attributes) == ("text/x-mine", False)
+    assert client.stat(f"{folder}file").expires_in_seconds
+
+
+def test_a_new_file_gets_a_media_type(a, client, folder):
+    (a / "index.html").write_text("<p>")
+    assert client.info(f"{folder}index.html").attributes["content-type"] == "text/html"
+
+
+def test_times_stay_still_when_a_file_is_saved_and_read(a, client, folder):
+    with open(a / "file", "wb", buffering=0) as file:
+        file.write(b"content")
+        before = [os.fstat(file.fileno()), a.stat()]
+    (a / "file").read_bytes()
+    after = [(a / "file").stat(), a.stat()]
+    assert [(each.st_mtime_ns, each.st_ctime_ns) for each in after] == [
+        (each.st_mtime_ns, each.st_ctime_ns) for each in before
+    ]
+
+
+def test_writes_are_saved_after_a_pause(a, client, folder):
+    with open(a / "file", "wb", buffering=0) as file:
+        file.write(b"content")
+        until(lambda: client.read(f"{folder}file").content == b"content")
+
+
+def test_large_and_scattered_writes_arrive(a, client, folder):
+    expected = bytearray(noise(1, 3 << 20) + bytes(5 << 20))
+    with open(a / "file", "wb", buffering=0) as file:
+        file.write(expected[: 3 << 20])
+        for offset in range(4 << 20, 7 << 20, 2000):
+            expected[offset] = 1
+            os.pwrite(file.fileno(), b"\1", offset)
+        file.truncate(len(expected))
+    assert client.read(f"{folder}file").content == expected
+
+
+def test_df_shows_the_quota(client, folder, make_mount):
+    client.users.set_quota(folder, bytes_max=1 << 20, files_max=10)
+    client.write(f"{folder}file", bytes(1 << 18))
+    space = os.statvfs(make_mount(folder).ready().path)
+    assert (space.f_blocks * space.f_frsize, space.f_bavail * space.f_frsize) == (1 << 20, 3 << 18)
+    assert (space.f_files, space.f_ffree) == (10, 9)
+
+
+@pytest.mark.parametrize("finish", [os.close, os.fsync])
+def test_the_failure_of_a_background_save_is_reported(a, mounts, client, folder, finish):
+    client.users.set_quota(folder, bytes_max=100)
+    descriptor = os.open(a / "file", os.O_WRONLY | os.O_CREAT)
+    try:
+        os.write(descriptor, bytes(1000))
+        until(lambda: f"{folder}file: changes were not saved" in mounts[0].errors())
+        assert error_of(finish, descriptor) == errno.EDQUOT
+    finally:
+        if finish is not os.close:
+            os.close(descriptor)
+    assert (a / "file").read_bytes() == b""
+    os.unlink(a / "file")
+
+
+def test_a_file_that_was_not_saved_at_an_unlock_is_unusable_until_it_is_closed(a, client, folder):
+    client.users.set_quota(folder, bytes_max=100)
+    descriptor = os.open(a / "file", os.O_RDWR | os.O_CREAT)
+    fcntl.lockf(descriptor, fcntl.LOCK_EX)
+    os.write(descriptor, bytes(1000))
+    fcntl.lockf(descriptor, fcntl.LOCK_UN)
+    assert [error_of(os.write, descriptor, b"x"), error_of(os.close, descriptor)] == [errno.EDQUOT] * 2
+
+    def is_written():
+        with suppress(OSError):
+            return (a / "file").write_text("fits")
+
+    until(is_written)
+
+
+@pytest.mark.parametrize("pragma", ["journal_mode = delete", "synchronous = full", "synchronous = normal"])
+def test_a_database_that_outgrows_its_quota_stays_intact(a, b, client, folder, pragma):
+    client.users.set_quota(folder, bytes_max=300_000)
+    with closing(sqlite3.connect(a / "database", isolation_level=None)) as database:
+        database.executescript(f"pragma journal_mode = wal; pragma {pragma}; create table rows (pad)")
+        with pytest.raises(sqlite3.OperationalError):  # noqa: PT012 - any of the commits may be the one
+            for committed in range(100):  # noqa: B007 - it is used below
+                database.execute("insert into rows values (randomblob(20000))")
+    client.users.set_quota(folder)
+    with closing(sqlite3.connect(b / "database", timeout=30)) as database:
+        assert database.execute("pragma integrity_check").fetchone() == ("ok",)
+        (found,) = database.execute("select count(*) from rows").fetchone()
+    assert committed - ("normal" in pragma) <= found <= committed  # Without fsync, the last commit may be lost.
+
+
+def test_the_size_limit_and_a_watch_that_cannot_resume(make_mount):
+    with testing.cluster(max_file_bytes=1000, history_bytes=1 << 16) as cluster, Client(cluster.servers) as client:
+        mount = make_mount(of=cluster).ready()
+        assert error_of((mount.path / "large").write_bytes, bytes(1001)) == errno.EFBIG
+        client.write("file", b"old")
+        with open(mount.path / "file", "rb", buffering=0) as file:
+            assert file.read() == b"old"
+            mount.process.send_signal(signal.SIGSTOP)
+            try:
+                cluster.stop()
+                cluster.restart()
+                client.patch("file", 0, b"new")
+                client.set_attributes("file", {"mode": "0100600"})
+                for _ in range(200):
+                    client.write("other", bytes(1000))
+            finally:
+                mount.process.send_signal(signal.SIGCONT)
+            until(lambda: os.pread(file.fileno(), 3, 0) == b"new")
+            assert stat.S_IMODE(os.fstat(file.fileno()).st_mode) == 0o600

@@ -1,0 +1,45 @@
+"""A TCP relay that shows what a client and a server exchange."""
+
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+
+from fileserver.client import Address
+
+
+class Relay:
+    """Leads to a server, records the requests, and counts the bytes of the replies."""
+
+    def __init__(self, server):
+        self.sent = bytearray()
+        self.received_bytes = 0
+        self._server = server
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.address = Address(*self._listener.getsockname())
+        self._thread = threading.Thread(target=self._accept)
+        self._thread.start()
+
+    def close(self):
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._thread.join()
+        self._listener.close()
+
+    def _accept(self):
+        with ExitStack() as sockets, ThreadPoolExecutor(50) as threads, suppress(OSError):
+            while True:
+                near = sockets.enter_context(self._listener.accept()[0])
+                far = sockets.enter_context(socket.create_connection((self._server.host, self._server.port)))
+                threads.submit(self._pump, near, far, is_reply=False)
+                threads.submit(self._pump, far, near, is_reply=True)
+
+    def _pump(self, source, target, is_reply):
+        with suppress(OSError):
+            while data := source.recv(65536):
+                if is_reply:
+                    self.received_bytes += len(data)
+                else:
+                    self.sent += data
+                target.sendall(data)
+        with suppress(OSError):
+            target.shutdown(socket.SHUT_RDWR)
