@@ -81,9 +81,12 @@ def _is_id(index: RowIndex, version: Version) -> bool:
 
 def _recent_versions(history: History, name: Name, before: int) -> Iterator[tuple[int, Version | None]]:
     oldest: Event | None = None
+    spans = history.transactions
     for version, event in history.changes_of(name):
+        # Nobody has seen a version that its own transaction has replaced, and an undo must not stop there.
+        is_transient = oldest is not None and spans is not None and spans.end_of(version) >= oldest.version
         oldest = event if event is not None and version >= history.first_with_content else oldest
-        if event is None or version >= before or version in history.purged:
+        if event is None or version >= before or version in history.purged or is_transient:
             yield version, None
         elif event.kind in (EventKind.DELETE, EventKind.EXPIRE):
             file = File(version, 0, 0, b"")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pickle
 from collections.abc import AsyncIterator
+from io import BytesIO
 
 import pytest
 import trio
@@ -40,6 +41,22 @@ async def test_all_changes_are_made_together(client: Client) -> None:
             ("a", 300_000, 9),
             ("b", 2, 50),
         ]
+
+    await in_thread(conversation)
+
+
+async def test_files_are_patched_and_truncated(client: Client) -> None:
+    def conversation() -> None:
+        client.write("a", "hello")
+        assert (client.patch("a", 7, BytesIO(b"x" * 2_000_000)), client.truncate("a", 9)) == (2, 3)
+        with client.transaction() as changes:
+            changes.patch("a", 1, "EL")
+            changes.truncate("a", 10)
+        assert client.read("a").content == b"hELlo\0\0xx\0"
+        with pytest.raises(NoSuchFileError):
+            client.patch("b", 0, "x")
+        with pytest.raises(BadRequestError, match="the size"):
+            client.truncate("a", -1)
 
     await in_thread(conversation)
 
@@ -105,7 +122,7 @@ async def test_a_file_is_followed_by_its_identity(client: Client) -> None:
         add_line("log.1", identity)
         info = client.info("log.1")
         assert (info.version, info.identity, info.attributes) == (7, identity, {"lines": "1", "mode": "0600"})
-        assert [each.identity for each in client.versions("log.1")] == [identity, 0, 0]
+        assert [each.identity for each in client.versions("log.1")] == [identity, 0]  # Nobody has seen 6.
         client.copy("log.1", "folder/copy")
         assert [each.identity for each in client.dir()] == [0, 5, identity]
         assert client.update("log.1", bytes.upper) == client.info("log.1").identity
