@@ -1,4 +1,4 @@
-"""``bin/bench large-files`` and ``bin/bench scale``, with a few MiB."""
+"""``bin/bench large-files``, ``scale`` and ``patches``, with a few MiB."""
 
 from __future__ import annotations
 
@@ -79,3 +79,11 @@ def test_the_scale_is_measured_in_three_steps_for_each_kind_of_file(tmp_path: Pa
         for factor in (1, 3, 10)
     ]
     assert not list(place.iterdir())
+
+
+@pytest.mark.slow
+def test_patches_leave_the_file_right_and_other_history_alone(tmp_path: Path) -> None:
+    done = run_bench("patches", "--mib", "1", "--count", "500", "--keep", "--dir", tmp_path)
+    assert done.returncode == 0, done.stderr
+    assert re.search(r"time for each patch +\d+\.\d\d ms", done.stdout)
+    assert not list(tmp_path.iterdir())

@@ -273,16 +273,13 @@ class RowIndex:
         whole = sum([bucket.kept for bucket in self._buckets[low:high]])
         return whole + within.translate(_selector(KEPT)).count(1) - before.translate(_selector(KEPT)).count(1)
 
-    def count_back(self, name: Name, last: int, mask: int, *, until: int) -> int:
-        """Count a name's rows with a flag, from an id back to the first row that has the flag ``until``."""
-        order, count = _order(name), 0
-        for bucket, first, stop in self._between((*order, 0), (*order, last + 1), reverse=True):
-            flags = bucket.flags[first:stop]
-            found = flags.translate(_selector(until)).rfind(1)
-            count += flags[found + 1 :].translate(_selector(mask)).count(1)
-            if found >= 0:
-                break
-        return count
+    def last_flags(self, name: Name, count: int) -> bytes:
+        """Return the flags of a name's last rows, oldest first."""
+        order = _order(name)
+        (low, start), (high, end) = self._locate((*order, 0)), self._locate((*order, VERSION_MAX))
+        first = max(low, high - count // BUCKET_ROWS_MIN - 1)
+        flags = b"".join([bucket.flags for bucket in self._buckets[first:high]]) + self._buckets[high].flags[:end]
+        return flags[start if first == low else 0 :][-count:]
 
     # The rows of many names
 

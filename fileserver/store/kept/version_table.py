@@ -35,6 +35,7 @@ from fileserver.store.kept.undo import rebuilt
 
 _KEEPING: Final = RuleState.KEEPING
 """Looking up a member of an enum takes as long as two calls."""
+_WITHOUT_CONTENT: Final = bytes(flags for flags in range(256) if not flags & HAS_CONTENT)
 RECORDS_MAX: Final = 4096
 """The most undo records in a row. Reading the oldest of these versions goes through all, in some tens of ms."""
 
@@ -110,8 +111,8 @@ class VersionTable:
 
     def takes_record(self, name: Name) -> bool:
         """Return whether the next version of a file to be kept may be an undo record, and needn't be whole."""
-        last = self.index.last_of(name)
-        return last is None or self.index.count_back(name, last.id - 1, EDITED, until=HAS_CONTENT) < RECORDS_MAX
+        earlier = self.index.last_flags(name, RECORDS_MAX + 1)[:-1]
+        return len(earlier) < RECORDS_MAX or bool(earlier.translate(None, _WITHOUT_CONTENT))
 
     def usage(self, prefix: Name) -> tuple[int, int]:
         """Return the number of kept versions with a prefix, and the bytes that they are charged."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from io import BytesIO
+from random import Random
 
 from fileserver.backup.restoring import check, restore
 from fileserver.backup.saving import save
@@ -48,6 +49,24 @@ def test_a_restored_cluster_has_the_same_versions():
         assert [*map(as_restored, expected[0])] == found[0]
         assert expected[1:] == found[1:]
         assert run(client.session.call(Read(b"s/a", At(2)))).file.size == 300_000
+
+
+def test_a_backup_has_only_what_patches_have_overwritten():
+    file, size = BytesIO(), 1_000_000
+    with standalone_server() as address, Client([address]) as client:
+        client.keep("s/")
+        client.write("s/a", Random(0).randbytes(size))
+        for offset in range(9):
+            client.patch("s/a", offset, b"short")
+        client.patch("s/a", 5, b"z" * 200_000)  # The ranges in this undo record must not end up in a blob.
+        client.truncate("s/a", size - 9)
+        expected = everything(client)[1]
+        save(client, file, Count())
+    assert file.tell() < 3 * size
+    file.seek(0)
+    with standalone_server() as address, Client([address]) as client:
+        restore(client, file, Count())
+        assert everything(client)[1] == expected
 
 
 def test_a_lost_version_leaves_a_gap_in_the_past():

@@ -26,6 +26,8 @@ from fileserver.model.events import EventKind
 from fileserver.store.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window
 from fileserver.store.files.history import EDITED_SHARE, History
 from fileserver.store.files.layout import Layout
+from fileserver.store.kept.dump_view import has_undo_record
+from fileserver.store.kept.listings import readable_versions
 from fileserver.store.kept.past import Past
 from fileserver.store.kept.row import EDITED, KEPT
 from fileserver.store.store import Store
@@ -197,6 +199,15 @@ def test_a_short_rest_of_a_blob_becomes_a_small_file():
     assert restored(store.snapshot()).history.content(2) == content[:9]
 
 
+@pytest.mark.parametrize("history_bytes", [0, 1000])
+def test_a_server_with_little_or_no_history_compacts_too(history_bytes):
+    store, content = store_with(MIB, history=History(history_bytes))
+    run(store, patch(9, content[9:99]), rename(NAME, b"t"), rename(b"t", NAME))
+    run(store, *compaction(store))
+    assert (content_of_file(store, NAME), store.table.layouts) == (content, {})
+    assert store.history.runs.edited_bytes == 0
+
+
 def test_disk_space_and_pieces_stay_bounded_while_compaction_lags():
     size, chance = 8 * MIB, random.Random(0)
     store, _ = store_with(size, history=History(size))
@@ -239,6 +250,12 @@ def test_rewriting_much_of_a_file_can_be_undone_like_a_write(edits):
     assert joined(store.history.content(1)) == content
 
 
+def test_what_a_file_was_within_a_transaction_is_not_listed():
+    store, _ = store_with(9)
+    run(store, together(truncate(0), patch(0, b"new")), together(patch(0, b"N"), patch(2, b"W")))
+    assert [each.file.version for each in filter(None, readable_versions(store, NAME, 99))] == [5, 3, 1]
+
+
 # Kept versions
 
 
@@ -269,6 +286,7 @@ def test_a_backup_without_a_patched_version_gives_no_version_the_wrong_content()
     store, _ = store_with(9, keep())
     run(store, patch(0, b"a"), patch(1, b"b"), truncate(3))
     imports = imports_of(store)
+    assert [has_undo_record(each.commands[0].details) for each in imports] == [False, True, True, True]
     assert kept_contents(from_backup(store, [*imports[:2], imports[3]])) == {3: kept_contents(store)[3]}
 
 

@@ -1,0 +1,91 @@
+"""The leader rewrites patched files by itself, whoever has patched them."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from fileserver.model.commands import Patch, SetQuota, Write
+from fileserver.model.contents import as_content, bytes_of
+from fileserver.model.errors import NotApplied, Reason
+from fileserver.server.resources.compactor import Compactor
+from tests.support.fake_backend import Server
+
+MIB = 1 << 20
+PAGE = 4096
+CONTENT = Random(0).randbytes(MIB)
+
+
+class Subject(Server):
+    """A server with a file, whose compactor looks whenever the test lets it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.store, self.is_leader, self.may_look = self.backend.store, True, trio.Event()
+        self.backend.apply(Write(b"db", as_content(CONTENT)))
+
+    async def sleep(self, _pause_us: int) -> None:
+        await self.may_look.wait()
+        self.may_look = trio.Event()
+
+    def patch(self, count: int) -> None:
+        """Cut the file into pieces without changing its bytes."""
+        offsets = range(PAGE, 2 * count * PAGE, 2 * PAGE)
+        self.backend.apply(*(Patch(b"db", at, CONTENT[at : at + PAGE], MIB) for at in offsets))
+
+    async def pieces_after_look(self) -> int:
+        self.may_look.set()
+        await wait_all_tasks_blocked()
+        self.complete_all()
+        await wait_all_tasks_blocked()
+        return len(self.store.lookup(b"db").content)
+
+
+@pytest.fixture
+async def server(nursery: trio.Nursery) -> Subject:
+    subject = Subject()
+    nursery.start_soon(Compactor(subject.service, trio.Event, subject.sleep, lambda: subject.is_leader).run)
+    await wait_all_tasks_blocked()
+    return subject
+
+
+async def test_only_the_leader_compacts_and_only_what_is_worth_it(server: Subject) -> None:
+    server.patch(2)
+    assert await server.pieces_after_look() == 5
+    server.patch(100)
+    server.is_leader = False
+    assert await server.pieces_after_look() == 201
+    server.is_leader = True
+    assert await server.pieces_after_look() == 1
+    file = server.store.lookup(b"db")
+    assert (file.version, bytes_of(file.content), server.store.table.reshaped) == (103, CONTENT, {})
+
+
+async def test_hidden_bytes_do_not_block_a_quota(server: Subject) -> None:
+    server.backend.apply(SetQuota(b"", MIB + 2 * PAGE, 0))
+    server.patch(2)
+    assert await server.pieces_after_look() == 1
+
+
+async def test_full_disks_only_delay_it(server: Subject) -> None:
+    server.patch(100)
+    server.backend.refused = NotApplied(Reason.DISK_FULL)
+    assert await server.pieces_after_look() == 201
+    server.backend.refused = None
+    assert await server.pieces_after_look() == 1
+
+
+async def test_a_blob_is_read_from_disk_once_and_an_unreadable_one_later_again(server: Subject) -> None:
+    server.patch(100)
+    blob = server.store.lookup(b"db").content[0].blob
+    blocks, blob.blocks = blob.blocks, {}
+    for is_readable in (False, True):
+        assert await server.pieces_after_look() == 201
+        ((extent, done),), server.backend.loads = server.backend.loads, []
+        done(extent.from_blocks(blocks) if is_readable else None)
+        await wait_all_tasks_blocked()
+    assert await server.pieces_after_look() == 1
+    assert bytes_of(server.store.lookup(b"db").content) == CONTENT
