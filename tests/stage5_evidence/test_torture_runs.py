@@ -15,6 +15,7 @@ import trio
 from fileserver.lab.torture.network import namespaces
 from tests.stage5_evidence.torturing import torture
 from tests.support.clusters import eventually, program_command, program_environment
+from tests.support.mounts import require_mounts
 
 pytestmark = pytest.mark.slow
 
@@ -23,6 +24,12 @@ def test_failovers_are_measured() -> None:
     output = torture("failover", "--times", "2")
     assert output.startswith("2 fail-overs: p50 ")
     assert "0 acknowledged ones lost" in output
+
+
+def test_databases_on_two_mounts_survive_the_leader() -> None:
+    require_mounts()
+    output = torture("sqlite", "--minutes", "0.01", "--seed", "32")  # This seed kills the leader after 1.5 s.
+    assert output.count("acknowledged commits, 0 missing, integrity ok") == 2
 
 
 # ------------------------------------------------------------------------------------ cleaning up

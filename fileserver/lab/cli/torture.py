@@ -23,6 +23,7 @@ from rich.table import Table
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, ProgramGroup, check_directory, explain, fail
 from fileserver.host.programs import as_typed, module_command
 from fileserver.lab.torture.clients import Record
+from fileserver.lab.torture.databases import torture_databases
 from fileserver.lab.torture.environment import make_environment
 from fileserver.lab.torture.failover import Failovers, measure_failovers
 from fileserver.lab.torture.injection.faults import Run
@@ -169,6 +170,25 @@ def failover(times: int, count: int) -> None:
     )
     is_good = is_quick and not failovers.lost
     sys.exit(0 if is_good else EXIT_BAD)
+
+
+@main.command()
+@click.option("--minutes", type=FiniteRange(min=0), default=10.0, show_default=True, help="Length of the run.")
+@click.option("--seed", type=int, help="Decides the faults.  [default: a random number]")
+def sqlite(minutes: float, seed: int | None) -> None:
+    """Commit to SQLite through two mounts, while servers and mounts are killed and paused.
+
+    One database has a rollback journal, and the other is in WAL mode. The exit status is 1 if either is damaged, lacks
+    an acknowledged commit, or has let two commits see the same state.
+    """
+    isolate()
+    seed = random.randrange(1 << 32) if seed is None else seed
+    messages.print(f"3 servers, 2 mounts, seed {seed}", style="dim")
+    with temporary_directory() as directory, readable_errors():
+        verdicts = torture_databases(directory / "run", minutes * 60, random.Random(seed), messages.print)
+    for verdict in verdicts:
+        print(verdict)
+    sys.exit(0 if all(verdict.is_good for verdict in verdicts) else EXIT_BAD)
 
 
 # ------------------------------------------------------------------------------------------ namespaces and files

@@ -5,4 +5,5 @@
   history.
 * `environment` provides networks that can fail (`tun_network`, `proxy_network`), small disks and the `servers`.
 * `failover` measures how long no client can write when a leader is killed.
+* `databases` lets two mounts commit to SQLite under faults, with `database_writer`.
 """

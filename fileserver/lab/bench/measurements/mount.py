@@ -8,7 +8,6 @@ import shutil
 import socket
 import sqlite3
 import statistics
-import subprocess
 import sys
 import tarfile
 import time
@@ -20,17 +19,17 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from fileserver.lab.bench.cpu import cpu_us
-from fileserver.lab.bench.local import local_servers, temporary_directory, wait_until
+from fileserver.lab.bench.local import local_servers, temporary_directory
 from fileserver.lab.bench.results import TextTable
+from fileserver.lab.programs import start_mount, start_process
 from fileserver.lab.system_tools import run_tool
-from fileserver.local_cluster.launcher import READY_SECONDS, NotReady, reserve_address
+from fileserver.local_cluster.launcher import reserve_address
 
 WEED: Final = "weed"
 _FILES_PER_DIRECTORY: Final = 20
 _FILE_BYTES: Final = 4096
 _ROW_BYTES: Final = 200
 _GIT_RUNS: Final = 10
-_END_SECONDS: Final = 30
 
 Work = Callable[[], int]
 """Runs one round, and returns the number of operations."""
@@ -171,7 +170,7 @@ def _start_ours(stack: ExitStack, directory: Path) -> _Mount:
     cluster = stack.enter_context(local_servers(1, directory / "cluster"))
     path = directory / "ours"
     fs = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", str(cluster.addresses[0])]
-    return _Mount(path, [cluster.process(1).pid, _start_mount(stack, [*fs, "mount", str(path)], path)])
+    return _Mount(path, [cluster.process(1).pid, start_mount(stack, [*fs, "mount", str(path)], path).pid])
 
 
 def _start_seaweedfs(stack: ExitStack, directory: Path) -> _Mount:
@@ -193,44 +192,10 @@ def _start_seaweedfs(stack: ExitStack, directory: Path) -> _Mount:
     for part in ("master", "volume", "filer"):  # No option moves these sockets.
         leftover = Path(f"/tmp/seaweedfs-{part}-grpc-{ports[f'{part}.port.grpc']}.sock")
         stack.callback(leftover.unlink, missing_ok=True)
-    server = _start(stack, [WEED, "server", *options], data / "server.log", has_filer)
+    server = start_process(stack, [WEED, "server", *options], data / "server.log", has_filer)
     stack.callback(server.kill)  # It would wait 10 s for its clients.
     path = directory / "seaweedfs"
     options = [f"-filer=127.0.0.1:{ports['filer.port']}.{ports['filer.port.grpc']}", f"-dir={path}"]
     options += [f"-cacheDir={data}", f"-localSocket={data}/mount.sock", "-allowOthers=false"]
-    mount = _start_mount(stack, [WEED, "mount", *options], path)
-    return _Mount(path, [server.pid, mount])
-
-
-def _start_mount(stack: ExitStack, command: list[str], path: Path) -> int:
-    """Start the process of a mount, and return its id."""
-    path.mkdir()
-    stack.callback(_unmount, path)  # A process that had to be killed leaves its mount behind.
-    return _start(stack, command, path.with_suffix(".log"), path.is_mount).pid
-
-
-def _unmount(path: Path) -> None:
-    with suppress(OSError):
-        run_tool("fusermount3", "-u", "-z", str(path))
-
-
-def _start(stack: ExitStack, command: list[str], log: Path, is_ready: Callable[[], bool]) -> subprocess.Popen[bytes]:
-    """Start a process that ends with the stack, and wait until it is ready. Raises NotReady."""
-    with log.open("wb") as output:
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-
-    def has_started() -> bool:
-        if process.poll() is not None:
-            raise NotReady(log.read_text(errors="replace").strip().rpartition("\n")[2])
-        return is_ready()
-
-    @stack.callback
-    def end() -> None:
-        with process:
-            process.terminate()
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(_END_SECONDS)
-            process.kill()
-
-    wait_until(f"{' '.join(command)} is ready", has_started, READY_SECONDS)
-    return process
+    mount = start_mount(stack, [WEED, "mount", *options], path)
+    return _Mount(path, [server.pid, mount.pid])
