@@ -54,37 +54,48 @@ class _Channel(NonBlockingChannel):
         self._loop: Final = asyncio.get_running_loop()
         self._waiters: Final[dict[bool, asyncio.Future[None]]] = {}
         """At most one task waits for each direction."""
+        self._watched: Final[set[bool]] = set()
+        """The directions that the loop watches. Registering the socket anew for each reply costs a tenth more."""
 
     def close(self) -> None:
-        for is_sending in list(self._waiters):
-            self._wake(is_sending, ConnectionAbortedError("the connection was closed"))
+        for is_sending in (False, True):
+            self._unwatch(is_sending)
+            self._fail(is_sending, ConnectionAbortedError("the connection was closed"))
         super().close()
 
     async def wait(self, seconds: float, *, is_sending: bool) -> None:
         loop = self._loop
-        (loop.add_writer if is_sending else loop.add_reader)(self._socket.fileno(), self._wake, is_sending)
+        if is_sending not in self._watched:
+            (loop.add_writer if is_sending else loop.add_reader)(self._socket.fileno(), self._wake, is_sending)
+            self._watched.add(is_sending)
         waiter = self._waiters[is_sending] = loop.create_future()
-        timer = None if seconds == math.inf else loop.call_later(max(seconds, 0.001), self._time_out, is_sending)
+        timer = None if seconds == math.inf else loop.call_later(max(seconds, 0.001), self._fail, is_sending)
         try:
             await waiter
         finally:
-            self._wake(is_sending)
+            del self._waiters[is_sending]
+            if is_sending:  # There is nearly always room. Also, a channel that waits for a connection is never closed.
+                self._unwatch(is_sending)
             if timer is not None:
                 timer.cancel()
 
     async def _give_way(self) -> None:
         await asyncio.sleep(0)
 
-    def _time_out(self, is_sending: bool) -> None:
-        self._wake(is_sending, TimeoutError("timed out"))
+    def _wake(self, is_sending: bool) -> None:
+        if (waiter := self._waiters.get(is_sending)) is None:
+            self._unwatch(is_sending)
+        else:
+            _finish(waiter)
 
-    def _wake(self, is_sending: bool, error: OSError | None = None) -> None:
-        if (waiter := self._waiters.pop(is_sending, None)) is not None:
+    def _fail(self, is_sending: bool, error: OSError | None = None) -> None:
+        if (waiter := self._waiters.get(is_sending)) is not None and not waiter.done():
+            waiter.set_exception(error or TimeoutError("timed out"))
+
+    def _unwatch(self, is_sending: bool) -> None:
+        if is_sending in self._watched:
+            self._watched.remove(is_sending)
             (self._loop.remove_writer if is_sending else self._loop.remove_reader)(self._socket.fileno())
-            if error is None:
-                _finish(waiter)
-            elif not waiter.done():
-                waiter.set_exception(error)
 
 
 class _Event:
