@@ -180,7 +180,10 @@ class FileSystem:
             await self._change_directory(process, subject, change)
         elif subject.handles:
             # A program that writes a file and then sets its times closes it next, and one save is enough for both.
-            is_writer = subject.edits is not None and any(
+            # Under root, SQLite gives each journal the owner that it has already, which changes only the ctime.
+            old = self._nodes.metadata(subject)
+            may_wait = subject.edits is not None or change == StatChange(uid=old.uid, gid=old.gid)
+            is_writer = may_wait and any(
                 each.node is subject and each.pid == process.pid and each.is_writable for each in self._files.values()
             )
             await self._contents.change(subject, change, may_defer=is_writer or handle is not None)

@@ -238,7 +238,8 @@ class NodeTable:
                         self.doubt(each)
         if file.version != node.file.version:
             self._drop_content(node)
-        self._relist(node, name, file)
+        if file != node.file or name != node.name or self.named(name) is not node:  # Otherwise it stays parsed.
+            self._relist(node, name, file)
         node.is_doubted = False
         if not file.version:
             node.heard = 0
