@@ -98,7 +98,11 @@ class Mount:
         self._loop.add_reader(device.fileno(), self._read, device, dispatcher)
         self._is_connected = True
         on_failure = partial(self.end, "the mount's second process was killed: mount again")
-        self._kernel.start(device.fileno(), can_expire=bool(features & Feature.HAS_EXPIRE_ONLY), on_failure=on_failure)
+        can_expire = bool(features & Feature.HAS_EXPIRE_ONLY)
+        try:
+            self._kernel.start(device.fileno(), can_expire=can_expire, on_failure=on_failure)
+        except OSError as error:
+            raise MountError(f"can't start the mount's second process: {error.strerror}") from None
 
     def _read(self, device: io.FileIO, dispatcher: Dispatcher) -> None:
         for _ in range(_REQUESTS_PER_TURN):
