@@ -48,12 +48,15 @@ def test_tar_restores_a_tree_exactly(a: Path, b: Path, tree: Path, tmp_path: Pat
 def test_a_second_rsync_has_nothing_to_do(a: Path, b: Path, tree: Path, option: str) -> None:
     (a / "spare").mkdir()
     run(a, "rsync", "-a", option.format(a), f"{tree}/", "copy")
-    assert run(b, "rsync", "-a", "--checksum", "--itemize-changes", "--delete", f"{tree}/", "copy") == ""
+    compare = ("rsync", "-a", "--dry-run", "--checksum", "--itemize-changes", "--delete", f"{tree}/", "copy")
+    assert run(b, *compare) == ""
     with (tree / "folder 1/filé-4").open("r+b") as file:
         file.write(b"changed")
     shutil.rmtree(tree / "folder 0")
     run(b, "rsync", "-a", "--no-whole-file", "--delete", option.format(b), f"{tree}/", "copy")
-    assert run(a, "rsync", "-a", "--checksum", "--itemize-changes", "--delete", f"{tree}/", "copy") == ""
+    assert run(b, *compare) == ""
+    # Another machine's edit looks like a replacement, and so renews the time of the file's directory.
+    assert run(a, *compare, "--omit-dir-times") == ""
 
 
 def test_two_machines_take_turns_in_a_git_repository(a: Path, b: Path, tree: Path) -> None:
