@@ -127,4 +127,4 @@ class RangesHoldMoreThanTheirQuota(_UploadBug):
 
     def patched(self) -> AbstractContextManager[object]:
         """Count only the bytes of the range."""
-        return patch.object(FileTable, "set_unused", lambda _table, _name, _size: None)
+        return patch.object(FileTable, "set_layout", lambda _table, _name, _layout: None)
