@@ -30,9 +30,12 @@ class Spools:
 
     def take(self) -> FileIO:
         """Return an empty file without a name."""
-        spool = self._idle.pop() if self._idle else tempfile.TemporaryFile(buffering=0, dir=self._directory)
+        spool = self._idle.pop() if self._idle else self._create()
         self._taken.add(spool)
         return spool
+
+    def _create(self) -> FileIO:
+        return tempfile.TemporaryFile(buffering=0, dir=self._directory)
 
     def give_back(self, spool: FileIO) -> None:
         """Take back a file, and free its space."""

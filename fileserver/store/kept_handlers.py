@@ -254,7 +254,7 @@ def _import_version(command: ImportVersion, state: State) -> None:
 
 
 def _can_supply(following: Row | None, row: Row) -> bool:
-    """Return whether a row is the append or patch that has replaced another, rather than one that follows lost content."""
+    """Return whether a row is the append or patch that has replaced another, and doesn't follow lost content."""
     return (
         following is not None
         and following.flags & (KEPT | HAS_CONTENT) != 0
