@@ -66,7 +66,9 @@ def test_documents_name_source_files_that_exist() -> None:
         text = document.read_text()
         for named in re.findall(r"`([\w/]+\.py)`", text):
             assert any(each.endswith(f"/{named}") for each in sources), f"{document.name} names {named}"
-        for named in re.findall(rf"(?<![\w/])(?:{'|'.join(PACKAGES)}|tests|bin|deploy)/[\w/]*(?:\.py)?", text):
+        for named in re.findall(
+            rf"(?<![\w/])(?:{'|'.join(PACKAGES)}|tests|bin|deploy)/[\w/@-]*(?:\.py|\.service)?", text
+        ):
             assert (ROOT / named).exists(), f"{document.name} names {named}"
 
 
