@@ -29,6 +29,8 @@ SMALL_WINDOW_BYTES = 1_000
 """With less in flight to a follower, long turns would keep it from ever catching up with busy clients."""
 WEIGHTS = 7
 """The length of ``Load.weights``."""
+MOUNT_WEIGHTS = ((8, 2, 5, 3, 3, 1), (30, 8, 5, 0, 0, 0), (1, 0, 1, 0, 8, 1), (1, 1, 4, 8, 1, 3))
+"""The choices for ``Load.mount_weights``. Processes race more often if most of them do the same."""
 
 
 @attrs.frozen(slots=True)
@@ -90,6 +92,8 @@ class Load:
     """The number of clients that change tags and the settings of buckets, and read public files as strangers."""
     mounts: int = 0
     """The number of machines that mount a folder, and are paused and killed."""
+    mount_weights: tuple[int, ...] = MOUNT_WEIGHTS[0]
+    """How often their processes change the tree, share a directory, edit, log, lock, and follow a file."""
 
     @property
     def has_large_state(self) -> bool:

@@ -13,6 +13,7 @@ interface, and leaves the code on both sides alone:
 * ``folders``: copying, renaming, listings, dates, attributes and replaced content; most of these patch the product
 * ``proposals``: the scheduler, uploads, batches, and the store's fast path and transactions; these patch the product
 * ``blobs``: saving, caching, removing and repairing large content; most of these patch the product
+* ``mounts``: names, writes, caches and locks of a mount; these patch the product
 * ``replies``: what clients are answered, and the server's clock
 
 A bug's docstring says what it would mean for users; ``known_from`` names a system that had it. Run them with

@@ -19,6 +19,7 @@ from tests.simulation.planted import (
     lost_majority,
     membership,
     messages,
+    mounts,
     multipart,
     past,
     permissions,
@@ -51,6 +52,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         uploads,
         proposals,
         client,
+        mounts,
     )
     for bug in vars(module).values()
     if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__

@@ -17,4 +17,7 @@ Throughout a run, the simulator checks that:
 * The client makes each change once, and never after ``NotAppliedError``, while its tasks stall and are cancelled.
 * A lock has one holder at a time, its fencing tokens rise, and no waiter is overtaken or starved.
 * Watches have no gaps or repeats, and mirrors show only states between transactions.
+* With the option ``mounts``, which a quarter of the seeds have, each system call on a simulated kernel gets a result
+  that a model of a file system allows. The tree stays a tree, no write is lost or made twice, conflicting locks are
+  never held together, and a mount that has lost its locks changes nothing.
 """

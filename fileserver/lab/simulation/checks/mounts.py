@@ -269,9 +269,23 @@ class MountChecker:
         call.may_change_names = verb != "list"
         self._calls[call] = None
         self._observe(call)
+        if self._waits_for_removal(call):
+            call.errors.add(errno.ENOENT)
         if flags & os.O_TRUNC:
             self._truncations.append(call)
         return call
+
+    def _waits_for_removal(self, call: Call) -> bool:
+        """Return whether the same mount has removed a directory on a call's path, and hasn't got the reply yet.
+
+        Linux then answers ENOENT without asking the mount, even if another machine has made the directory again.
+        """
+        return any(
+            other.verb in ("rmdir", "rename") and other.mount == call.mount and path.startswith(other.paths[-1] + b"/")
+            for others in self._unclaimed.values()
+            for other in others
+            for path in call.paths
+        )
 
     def succeeds(self, call: Call, file: int | None = None) -> None:
         """Check a call that has returned. ``file`` is the number of what it has opened."""
@@ -287,9 +301,9 @@ class MountChecker:
         self._ends(call, is_complete=not call.flags & os.O_TRUNC)
 
     def is_skipped(self, call: Call) -> None:
-        """Check a rename that the kernel has answered itself, because it has the same file under both names.
+        """Check a rename that the kernel has answered itself, because it has one node under both names.
 
-        The kernel's source is outdated then: another machine has just given the file the target's name.
+        Another machine has just made the same rename. ENOENT would be right, and this is a known limit of the mount.
         """
         self.now()
         self._demand(call.reached[1][-1], "a rename succeeds, and its target doesn't exist", call)

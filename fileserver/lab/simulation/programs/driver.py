@@ -52,6 +52,8 @@ class SimulatedDriver:
         self.channels: Final[dict[_Channel, None]] = {}
         self.has_ended = False
         self.stalls, self.mishaps = self.rng.choice(STALLS), self.rng.choice(MISHAPS)
+        self.watch_lag_us = 0
+        """How long the events of watches are on their way, so that other replies overtake them."""
         self.server_id = min(servers)
         """The server to which it has connected last."""
         self.has_met_first_version = False
@@ -65,6 +67,7 @@ class SimulatedDriver:
     def heal(self) -> None:
         """Cause no more faults."""
         self.stalls = self.mishaps = 0.0
+        self.watch_lag_us = 0
 
     def kill(self) -> None:
         """End the process. Its tasks unwind, but can't wait or send anything."""
@@ -304,7 +307,8 @@ class _Channel:
             self._is_silent, data = True, b""
             if driver.rng.random() < 0.5:
                 return
-        self._replied_until_us = max(self._replied_until_us, self._arrival_us(1))
+        latency_us = 1 + (driver.watch_lag_us if data.startswith((b"EVENT ", b"CHANGE ")) else 0)
+        self._replied_until_us = max(self._replied_until_us, self._arrival_us(latency_us))
         driver.loop.at(self._replied_until_us, partial(self._arrive, data))
 
     def _arrival_us(self, latency_us: int) -> int:

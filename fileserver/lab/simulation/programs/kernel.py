@@ -73,6 +73,8 @@ class Inode:
     """When the stat was last set or dropped. The reply to an earlier request is ignored."""
     page: bytes | None = None
     lookups: int = 0
+    opens: int = 0
+    releases: int = 0
 
 
 @attrs.frozen(eq=False)
@@ -200,7 +202,7 @@ class Kernel:
         await self._resolving(process, attempt)
 
     async def rename(self, process: Process, path: bytes, new_path: bytes, *, may_replace: bool = True) -> bool:
-        """See renameat2(2). Return False if both paths lead to one node, so that the mount isn't asked."""
+        """See renameat2(2). Return False if both paths lead to one directory, or to one file that has been open."""
 
         async def attempt(is_retry: bool) -> bool:
             (parent, leaf), (new_parent, new_leaf) = [await self._parent(process, it, is_retry) for it in paths]
@@ -210,6 +212,7 @@ class Kernel:
                 for each in sorted(dict.fromkeys((parent, new_parent)), key=lambda it: len(self._ancestors(it.node))):
                     await locks.enter_async_context(each.lock.held())
                 inode = _existing(await self._find(process, parent, leaf, is_forced=is_retry))
+                releases = inode.releases
                 target = await self._find(process, new_parent, new_leaf, is_forced=True)
                 if target and not may_replace:
                     raise _error(errno.EEXIST)
@@ -217,8 +220,8 @@ class Kernel:
                     raise _error(errno.EINVAL)
                 if target and target.node in self._ancestors(parent.node):
                     raise _error(errno.EINVAL)  # Linux says ENOTEMPTY, without asking the mount whether that is true.
-                if target is inode:
-                    return False
+                if target is inode:  # The mount isn't asked.
+                    return not (S_ISDIR(inode.stat.mode) or inode.opens > releases)
                 if target:
                     _require_kind(target, is_directory=S_ISDIR(inode.stat.mode))
                 old, new = (parent.node, leaf), (new_parent.node, new_leaf)
@@ -284,6 +287,7 @@ class Kernel:
                 self.drop_stat(inode.node)
             if flags & os.O_TRUNC or not opened.keeps_content:
                 await self._drop_page(inode)
+            inode.opens += 1
             self._in_use[file := OpenFile(process, inode, opened, flags)] = [inode]
             return file
 
@@ -346,6 +350,7 @@ class Kernel:
 
         async def release() -> None:
             await self._ask(self.file_system.release, file.opened.handle)
+            file.inode.releases += 1
             del self._in_use[file]
 
         try:

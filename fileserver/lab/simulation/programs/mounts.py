@@ -28,6 +28,7 @@ from fileserver.lab.simulation.programs.kernel import Kernel, OpenFile
 from fileserver.lab.simulation.programs.program import THINK_US_MAX, TIMEOUT_SECONDS, Program
 from fileserver.mount.file_system import FileSystem
 from fileserver.mount.interface import FileLock, Process
+from fileserver.mount.lease import LEASE_SECONDS
 from fileserver.mount.options import Options
 from fileserver.protocol.requests import Request
 
@@ -35,12 +36,13 @@ T = TypeVar("T")
 LEAVES: Final = (b"a", b"b", b"f", b"g")
 """The first two are mostly directories, and the others mostly files."""
 PATHS_ENOUGH: Final = 8
-LOG, OLD_LOG, DATA, LOCK = b"log", b"log.1", b"data", b"lock"
+LOG, OLD_LOG, DATA, LOCK, SHARED = b"log", b"log.1", b"data", b"lock", b"tmp"
 CELLS: Final = 6
 """Writes go to this many positions, and locks cover as many bytes."""
 PROMPT_SECONDS: Final = 0.3
 """How soon an open file follows a change, if nothing is faulty."""
 PAUSE_US_MAX: Final = 14_000_000
+WATCH_LAGS_US: Final = (0, 50_000, 700_000)
 LIFE_SECONDS_MAX: Final = 40
 
 
@@ -72,8 +74,10 @@ class Mount:
         self.driver: Final = SimulatedDriver(environment, servers, f"{name} {environment.seed}")
         self.driver.stalls /= 10  # It wakes up far more often than other programs.
         self.driver.mishaps /= 3
+        self.driver.watch_lag_us = self.driver.rng.choice(WATCH_LAGS_US)
+        self.has_faults = True
         if not has_faults:
-            self.driver.heal()
+            self.heal()
         options, links = environment.options, environment.options.link_quality
         is_slow = options.pass_us or options.turn_us or options.apply_us or links.delay_us_max > 2_000
         self.is_calm = not (has_faults or options.faults or links.loss or links.long_delays or is_slow)
@@ -88,6 +92,17 @@ class Mount:
     def tell(self, kind: str, what: str) -> None:
         """Note an event."""
         self.environment.tell(kind, self.name, what)
+
+    def heal(self) -> None:
+        """Cause no more faults on this machine."""
+        self.has_faults = False
+        self.driver.heal()
+
+    def pause(self, us_min: int = 0) -> None:
+        """Stop the machine for a while, unless its faults have ended."""
+        if self.has_faults:
+            self.tell("fault", f"pauses for {(pause_us := self.driver.rng.randrange(us_min, PAUSE_US_MAX))} us")
+            self.driver.stall(pause_us)
 
     def kill(self) -> None:
         """End the mount and its processes at once."""
@@ -255,21 +270,35 @@ class CheckedProcess:
 
 
 class _RandomProcess(CheckedProcess):
+    def __init__(self, mount: Mount, pid: int) -> None:
+        super().__init__(mount, pid)
+        self._paths: dict[bytes, int] = {}
+        """What the tree had a moment ago. Caches may still have these names."""
+
     @property
     def _rng(self) -> Random:
         return self.mount.driver.rng
 
     async def act(self) -> None:
-        activities = (self._change_names, self._edit_file, self._log, self._use_locks, self._follow)
+        activities = (
+            self._change_names,
+            self._share_directory,
+            self._edit_file,
+            self._log,
+            self._use_locks,
+            self._follow,
+        )
+        if self._rng.random() < 0.5:
+            self._paths = self._checker.paths()
         with suppress(OSError):
-            await self._rng.choices(activities, (8, 5, 3, 3, 1))[0]()
+            await self._rng.choices(activities, self.mount.environment.load.mount_weights)[0]()
 
     async def _think(self) -> None:
         await self.mount.driver.sleep(1.5e6 ** self._rng.random() / 1e6)
 
     def _old_path(self, *kinds: int) -> bytes:
         """Return a path in the tree that has just existed. Races are likely, since there are few."""
-        paths = [path for path, number in self._checker.paths().items() if self._checker.kinds[number] in kinds]
+        paths = [path for path, number in self._paths.items() if self._checker.kinds[number] in kinds]
         return self._rng.choice([path for path in paths if path.partition(b"/")[0] in LEAVES] or LEAVES)
 
     def _new_path(self, kind: int) -> bytes:
@@ -289,6 +318,16 @@ class _RandomProcess(CheckedProcess):
                 await self.remove(old, is_directory=kind == S_IFDIR)
             case _:
                 await self.list_directory(old if kind == S_IFDIR else b"")
+
+    async def _share_directory(self) -> None:
+        """Use a directory that everybody makes, empties and removes."""
+        with suppress(FileExistsError):
+            await self.make(SHARED)
+        await self._think()
+        with suppress(FileExistsError):
+            await self.make(SHARED + b"/f", S_IFLNK)
+        await self.remove(SHARED + b"/f")
+        await self.remove(SHARED, is_directory=True)
 
     async def _edit_file(self) -> None:
         rng = self._rng
@@ -332,6 +371,10 @@ class _RandomProcess(CheckedProcess):
                     data.since = max(data.since, since)
                     await self.read(data)
                     await self._use(data, may_write=lock.is_exclusive)
+                    if lock.is_exclusive and rng.random() < 0.06:  # This write is still unsaved when the lease ends.
+                        await self.write(data, rng.randrange(CELLS))
+                        self.mount.pause((LEASE_SECONDS + 1) * 1_000_000)
+                        await self.mount.driver.sleep(0)
                     if rng.random() < 0.3:
                         with suppress(OSError):
                             await rng.choice((self._change_names, self._edit_file))()
@@ -364,7 +407,7 @@ class MountingProgram(Program):
         """See Program."""
         self._has_faults = False
         if self._mount:
-            self._mount.driver.heal()
+            self._mount.heal()
 
     def drop(self) -> None:
         """See Program."""
@@ -381,12 +424,11 @@ class MountingProgram(Program):
         ended = driver.event()
         mount.driver.spawn(partial(self._run, mount, ended), mount.name)
         while not await ended.wait(rng.uniform(0, 10)):
-            if has_faults and self._has_faults and rng.random() < 0.25:
+            if mount.has_faults and rng.random() < 0.25:
                 mount.tell("fault", "is killed")
                 break
-            if has_faults and self._has_faults and rng.random() < 0.5:
-                mount.tell("fault", f"pauses for {(pause_us := rng.randrange(PAUSE_US_MAX))} us")
-                mount.driver.stall(pause_us)
+            if rng.random() < 0.3:
+                mount.pause()
         mount.kill()
 
     async def _run(self, mount: Mount, ended: Event) -> None:

@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.options import WEIGHTS, FaultKind, Load, RunOptions
+from fileserver.lab.simulation.options import MOUNT_WEIGHTS, WEIGHTS, FaultKind, Load, RunOptions
 from fileserver.model.blobs import BLOB_BYTES_MAX
 from raftnode.storage.simulated_disk import Survival
 
@@ -39,6 +39,8 @@ EDITS: Final = 0.2
 """In this share of them, files are patched."""
 BUCKETS: Final = 0.25
 """In this share of those that have folders, buckets have settings and files have tags."""
+MOUNTS: Final = 0.25
+"""In this share of the runs without thousands of files and without old servers, machines mount a folder."""
 
 
 class BadSetting(ValueError):
@@ -247,6 +249,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("keepers", _Part.LOAD, "keepers", _Whole(0, 1_000)),
         Setting("publishers", _Part.LOAD, "publishers", _Whole(0, 1_000)),
         Setting("mounts", _Part.LOAD, "mounts", _Whole(0, 1_000)),
+        Setting("mount-weights", _Part.LOAD, "mount_weights", _Weights(len(MOUNT_WEIGHTS[0]))),
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
     )
 }
@@ -274,6 +277,10 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, publishers=2)
     if Random(f"edits {seed}").random() < EDITS and not load.initial_files:
         load = attrs.evolve(load, edits=0.3)
+    rng = Random(f"mounts {seed}")
+    load = attrs.evolve(load, mount_weights=rng.choice(MOUNT_WEIGHTS))
+    if rng.random() < MOUNTS and not load.initial_files and not options.old_servers:
+        load = attrs.evolve(load, mounts=3)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:
