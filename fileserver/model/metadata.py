@@ -10,16 +10,25 @@ from functools import cache
 from posixpath import splitext
 from typing import Final
 
-from fileserver.model.files import MTIME_ATTRIBUTE
+from fileserver.model.files import MTIME_ATTRIBUTE, Attributes
 
 MODE_ATTRIBUTE: Final = "mode"
+UID_ATTRIBUTE: Final = "uid"
+GID_ATTRIBUTE: Final = "gid"
+TYPE_ATTRIBUTE: Final = "content-type"
+SPECIAL_KINDS: Final = {
+    stat.S_IFIFO: "a named pipe",
+    stat.S_IFSOCK: "a socket",
+    stat.S_IFCHR: "a device",
+    stat.S_IFBLK: "a device",
+}
+"""The types of files that only a mount can store."""
 PERMISSIONS: Final = 0o777
 """The bits of a mode that are restored. A client of the cluster mustn't be able to plant a setuid program."""
 DIRECTORY_PERMISSIONS: Final = PERMISSIONS | stat.S_ISVTX
 """Without its sticky bit, a shared directory would let users delete each other's files."""
 USUAL_DIRECTORY_PERMISSIONS: Final = 0o755
 """Not stored for a directory with files, so that most trees add nothing but their files to a listing."""
-_TYPE_ATTRIBUTE: Final = "content-type"
 _S3FS_FOLDER_TYPE: Final = "application/x-directory"
 _NEWER_TYPES: Final = {
     ".gz": "application/gzip",
@@ -36,14 +45,25 @@ _NANOSECONDS: Final = 10**9
 _SECONDS_MAX: Final = 10**12 - 1
 _TIME: Final = re.compile(r"(-?)([0-9]{1,12})(?:\.([0-9]{1,9})[0-9]*)?")
 _is_number: Final = re.compile(r"[0-9]{1,7}").fullmatch
+_is_exact_mode: Final = re.compile(r"0[0-7]{5,6}").fullmatch
 
 
 def attributes_for(path: bytes, mtime_ns: int, mode: int) -> dict[str, str]:
     """Return the attributes that describe a local file, except for its checksums."""
     attributes = {MTIME_ATTRIBUTE: format_time(mtime_ns), MODE_ATTRIBUTE: format_mode(mode)}
-    if stat.S_ISREG(mode) and (media_type := _media_types().get(splitext(path)[1].decode().lower())):
-        attributes[_TYPE_ATTRIBUTE] = media_type
+    if stat.S_ISREG(mode) and (media_type := media_type_for(path)):
+        attributes[TYPE_ATTRIBUTE] = media_type
     return attributes
+
+
+def owner_in(attributes: Attributes) -> Attributes:
+    """Return the attributes with which a mount has given a file its owner and group."""
+    return tuple(pair for pair in attributes if pair[0] in (UID_ATTRIBUTE, GID_ATTRIBUTE))
+
+
+def media_type_for(path: bytes) -> str:
+    """Return the media type for a path's extension; an empty string if that is unknown."""
+    return _media_types().get(splitext(path)[1].decode().lower(), "")
 
 
 @cache
@@ -85,7 +105,7 @@ def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | 
     for mode in (octal, decimal):
         if mode is not None and (kind := mode & ~0o7777) in kinds:
             return kind | mode & kept
-    if is_folder and attributes.get(_TYPE_ATTRIBUTE) == _S3FS_FOLDER_TYPE and text[0] != "0":
+    if is_folder and attributes.get(TYPE_ATTRIBUTE) == _S3FS_FOLDER_TYPE and text[0] != "0":
         return stat.S_IFDIR | decimal & kept  # s3fs leaves out the type of a new folder.
     if octal is None:
         return kinds[0] | decimal if stat.S_IRUSR <= decimal <= PERMISSIONS else None
@@ -94,6 +114,12 @@ def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | 
     if text[0] != "0" and decimal <= PERMISSIONS and (octal | octal >> 3) & ~(octal >> 6) & 0o7:
         octal &= decimal  # Others would have rights that the owner lacks, as in 420, which is 644 in decimal.
     return kinds[0] | octal & kept
+
+
+def exact_mode_in(attributes: Mapping[str, str]) -> int:
+    """Return a mode as `format_mode` has written it, with any type and all bits; 0 if the ``mode`` isn't like that."""
+    text = attributes.get(MODE_ATTRIBUTE, "")
+    return int(text, 8) if _is_exact_mode(text) else 0
 
 
 def format_mode(mode: int) -> str:

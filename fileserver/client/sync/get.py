@@ -216,6 +216,8 @@ class _Attempt:
             return f"a component of the path has {longest} bytes; the local file system allows {bytes_max}"
         if file.size_bytes and is_directory(path):
             return "its path ends in /, but it has content; read it with the command read"
+        if file.special_kind:
+            return f"it is {file.special_kind}; only files, directories and links can be downloaded"
         if file.is_link and not 0 < file.size_bytes <= _LINK_BYTES_MAX:
             return f"it is a symbolic link, but its target has {file.size_bytes:,} bytes"
         return None

@@ -19,15 +19,8 @@ from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.transfer import Transfer
 from fileserver.model.files import PATH_BYTES_MAX
-from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, attributes_for, permissions_of
+from fileserver.model.metadata import SPECIAL_KINDS, USUAL_DIRECTORY_PERMISSIONS, attributes_for, permissions_of
 from fileserver.model.names import name_of
-
-_KINDS: Final = {
-    stat.S_IFIFO: "a named pipe",
-    stat.S_IFSOCK: "a socket",
-    stat.S_IFCHR: "a device",
-    stat.S_IFBLK: "a device",
-}
 
 
 class Put:
@@ -95,10 +88,10 @@ class Put:
         if (file := tree.files.get(path)) is None:
             return path in tree.temporary
         is_impossible_link = stat.S_ISLNK(file.mode) and not self._transfer.client.keeps_attributes
-        return is_impossible_link or stat.S_IFMT(file.mode) in _KINDS
+        return is_impossible_link or stat.S_IFMT(file.mode) in SPECIAL_KINDS
 
     def _why_not(self, path: bytes, file: LocalFile) -> str | None:
-        if kind := _KINDS.get(stat.S_IFMT(file.mode)):
+        if kind := SPECIAL_KINDS.get(stat.S_IFMT(file.mode)):
             return f"it is {kind}; only files, directories and links can be stored"
         if stat.S_ISLNK(file.mode) and not self._transfer.client.keeps_attributes:
             return "it is a symbolic link, which can't be stored until all servers are upgraded"
@@ -223,6 +216,7 @@ class Put:
             # A trip over a USB stick mustn't make a private file public.
             mode = mode if remote.permissions is None else stat.S_IFMT(mode) | remote.permissions
         attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()
+        attributes.update(remote.owner if remote else ())  # Otherwise the owner couldn't read a private file any more.
         await transfer.client.write(
             name_of(remote_path), content, attributes=attributes if transfer.client.keeps_attributes else None
         )

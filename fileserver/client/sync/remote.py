@@ -18,8 +18,16 @@ from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.sync.paths import is_directory
 from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.answers import Details, Metadata
-from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
-from fileserver.model.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of
+from fileserver.model.files import MTIME_ATTRIBUTE, Attributes, File, Name
+from fileserver.model.metadata import (
+    MODE_ATTRIBUTE,
+    SPECIAL_KINDS,
+    exact_mode_in,
+    mode_in,
+    owner_in,
+    parse_mtime,
+    permissions_of,
+)
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles, Stat
 from fileserver.model.values import replace
@@ -41,6 +49,9 @@ class RemoteFile(NamedTuple):
     checksum: Checksum | None
     implies_directories: bool = False
     """Whether it is from a ``put`` that stores unusual modes of directories. Only that writes a leading zero."""
+    owner: Attributes = ()
+    special_kind: str | None = None
+    """One of the `SPECIAL_KINDS`."""
 
 
 class Remote(Operations):
@@ -154,5 +165,15 @@ def _described(name: Name, file: File) -> RemoteFile:
     checksum = checksum_in(attributes)
     implies_directories = mode is not None and attributes[MODE_ATTRIBUTE].startswith("0")
     return RemoteFile(
-        name, file.version, file.size, file.modified_us, mtime_ns, permissions, is_link, checksum, implies_directories
+        name,
+        file.version,
+        file.size,
+        file.modified_us,
+        mtime_ns,
+        permissions,
+        is_link,
+        checksum,
+        implies_directories,
+        owner_in(file.attributes),
+        None if file.size else SPECIAL_KINDS.get(stat.S_IFMT(exact_mode_in(attributes))),
     )

@@ -10,7 +10,7 @@ from typing import Final
 
 from fileserver.host.problems import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
-from fileserver.model.metadata import MODE_ATTRIBUTE, format_mode, mode_in
+from fileserver.model.metadata import MODE_ATTRIBUTE, format_mode, mode_in, owner_in
 
 MODE_HEADER: Final = "File-Mode"
 MODE_PATTERN: Final = "0[0-7]{3,6}"
@@ -25,7 +25,7 @@ def mode_headers(name: bytes, attributes: Attributes) -> dict[str, str]:
 
 def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Mapping[str, str]) -> Attributes:
     """Return the ``new`` attributes of a file, with what stays of its ``old`` ones. Raises Problem."""
-    keeps_all, kept = headers.get(KEEP_HEADER.lower(), "false"), {}
+    keeps_all, kept = headers.get(KEEP_HEADER.lower(), "false"), dict(owner_in(old))
     if keeps_all not in ("true", "false"):
         raise Problem(HTTPStatus.BAD_REQUEST, f"{KEEP_HEADER} must be true or false; it is {keeps_all!r}")
     if keeps_all == "true":

@@ -452,6 +452,13 @@ def test_a_put_over_http_keeps_the_mode(cluster, files, mode, headers, expected)
     assert files.info("b/k").attributes == expected
 
 
+def test_a_put_over_http_keeps_the_owner(cluster, files):
+    old = {"mode": "0100600", "uid": "1234", "gid": "5678"}
+    files.write("b/k", b"old", attributes=old)
+    assert http(cluster, "PUT", "/files/b/k", {}, b"new") == 200
+    assert files.info("b/k").attributes == old
+
+
 def test_the_address_bar_keeps_modes_and_conditions(cluster, files):
     version = files.write("b/k", b"old", attributes={"mode": "0100600"})
     for path in ("/set?key=b/k&val=new", "/delete?key=b/k"):
