@@ -7,14 +7,20 @@ import stat
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from fileserver.model.files import MTIME_ATTRIBUTE, Attributes
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
 from fileserver.model.metadata import (
+    GID_ATTRIBUTE,
     MODE_ATTRIBUTE,
     PERMISSIONS,
+    SPECIAL_KINDS,
+    TYPE_ATTRIBUTE,
+    UID_ATTRIBUTE,
     USUAL_DIRECTORY_PERMISSIONS,
     attributes_for,
+    exact_mode_in,
     format_mode,
     format_time,
+    media_type_for,
     mode_in,
     parse_mtime,
 )
@@ -23,13 +29,10 @@ from fileserver.mount.options import Options
 
 _ATIME: Final = "atime"
 _CTIME: Final = "ctime"
-_UID: Final = "uid"
-_GID: Final = "gid"
 _DEVICE: Final = "rdev"
 _USUAL_FILE_MODE: Final = stat.S_IFREG | 0o644
-_FILE_TYPES: Final = (stat.S_IFREG, stat.S_IFLNK, stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK)
+_FILE_TYPES: Final = (stat.S_IFREG, stat.S_IFLNK, *SPECIAL_KINDS)
 _ID_MAX: Final = 2**32 - 2
-_is_exact_mode: Final = re.compile(r"0[0-7]{5,6}").fullmatch
 _is_number: Final = re.compile(r"[0-9]{1,10}").fullmatch
 
 
@@ -53,8 +56,8 @@ def metadata_in(attributes: Mapping[str, str], date_ns: int, options: Options, *
     mode = _mode(attributes, is_directory=is_directory)
     return Metadata(
         mode | PERMISSIONS if stat.S_ISLNK(mode) else mode,
-        _number(attributes, _UID, options.uid),
-        _number(attributes, _GID, options.gid),
+        _number(attributes, UID_ATTRIBUTE, options.uid),
+        _number(attributes, GID_ATTRIBUTE, options.gid),
         _number(attributes, _DEVICE, 0),
         mtime_ns if atime_ns is None else atime_ns,
         mtime_ns,
@@ -64,10 +67,8 @@ def metadata_in(attributes: Mapping[str, str], date_ns: int, options: Options, *
 
 def _mode(attributes: Mapping[str, str], *, is_directory: bool) -> int:
     # Unlike `get`, a mount can show special bits and devices, because the kernel ignores them there.
-    if _is_exact_mode(text := attributes.get(MODE_ATTRIBUTE, "")):
-        mode = int(text, 8)
-        if mode & ~0o7777 in ((stat.S_IFDIR,) if is_directory else _FILE_TYPES):
-            return mode
+    if (mode := exact_mode_in(attributes)) & ~0o7777 in ((stat.S_IFDIR,) if is_directory else _FILE_TYPES):
+        return mode
     usual = stat.S_IFDIR | USUAL_DIRECTORY_PERMISSIONS if is_directory else _USUAL_FILE_MODE
     return mode_in(attributes, is_folder=is_directory) or usual
 
@@ -92,7 +93,11 @@ def for_new_file(
     if parent.mode & stat.S_ISGID:
         gid, mode = parent.gid, mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
     attributes = attributes_for(path, options.date_ns(), mode)
-    for key, number, usual in ((_UID, creator.uid, options.uid), (_GID, gid, options.gid), (_DEVICE, device, 0)):
+    for key, number, usual in (
+        (UID_ATTRIBUTE, creator.uid, options.uid),
+        (GID_ATTRIBUTE, gid, options.gid),
+        (_DEVICE, device, 0),
+    ):
         if number != usual:
             attributes[key] = str(number)
     return tuple(sorted(attributes.items()))
@@ -101,6 +106,18 @@ def for_new_file(
 def for_marker(directory: Stat) -> Attributes:
     """Return the attributes with which a directory that had no marker looks as before."""
     return tuple(sorted(attributes_for(b"", directory.mtime_ns, directory.mode).items()))
+
+
+def for_rename(attributes: Attributes, source: bytes, target: bytes) -> Attributes:
+    """Return the changes of attributes that go with a new path. Programs save under a temporary name, and then rename.
+
+    A media type follows the extension, unless another protocol has chosen it.
+    """
+    present, old, new = dict(attributes), media_type_for(source), media_type_for(target)
+    if old == new or present.get(TYPE_ATTRIBUTE, "") != old or not stat.S_ISREG(_mode(present, is_directory=False)):
+        return ()
+    changes = ((TYPE_ATTRIBUTE, new),)
+    return changes if attributes_bytes(attributes + changes) <= ATTRIBUTES_BYTES_MAX else ()
 
 
 def for_write(date_ns: int) -> dict[str, str]:
@@ -115,7 +132,7 @@ def for_change(change: StatChange, old: Metadata, date_ns: int) -> dict[str, str
     attributes = {_CTIME: format_time(date_ns)}
     if change.mode is not None:
         attributes[MODE_ATTRIBUTE] = format_mode(stat.S_IFMT(old.mode) | stat.S_IMODE(change.mode))
-    for key, number, present in ((_UID, change.uid, old.uid), (_GID, change.gid, old.gid)):
+    for key, number, present in ((UID_ATTRIBUTE, change.uid, old.uid), (GID_ATTRIBUTE, change.gid, old.gid)):
         if number not in (None, present):
             attributes[key] = str(number)
     if change.mtime_ns is not None:

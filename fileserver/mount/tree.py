@@ -23,11 +23,12 @@ from fileserver.model.commands import (
     Delete,
     Rename,
     RenameAll,
+    SetAttributes,
     TransactionCommand,
 )
 from fileserver.model.files import FOLDER, File, Name, identity_of
 from fileserver.model.names import is_too_long, name_of, path_of
-from fileserver.mount.attributes import for_marker, for_new_file
+from fileserver.mount.attributes import for_marker, for_new_file, for_rename
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
 from fileserver.mount.exclusion import SharedMutex
@@ -195,9 +196,12 @@ class Tree:
                 return
 
     async def _move_file(self, source: Name, target: Name, left: Node, entered: Node, may_replace: bool) -> None:
+        commands = [*_no_directory(target), *([] if may_replace else [Check(target, 0)])]
         if (node := self._nodes.named(source)) is not None:
             await self._contents.save(node)  # Other machines must not find the new name with half of the content.
-        commands = [*_no_directory(target), *([] if may_replace else [Check(target, 0)]), Rename(source, target)]
+            if changes := for_rename(node.file.attributes, path_of(source), path_of(target)):
+                commands.append(SetAttributes(source, changes))
+        commands.append(Rename(source, target))
         try:
             version = await self._commit_removing(target, commands, left=left, entered=entered)
         except VersionError:
