@@ -112,16 +112,31 @@ class Contents:
 
     async def write(self, node: Node, offset: int, data: bytes) -> None:
         """Accept a write."""
-        async with node.mutex:
-            self._check_edit(node, offset + len(data))
-            node.has_pages = True
-            try:
-                self._write(node, offset, data)
-            except OSError:  # Saving makes room on the local disk.
-                await self._save(node)
-                self._write(node, offset, data)
-            if node.edits is not None and node.edits.range_count > _RANGES_MAX:
-                await self._save(node)
+        while True:
+            async with node.mutex:
+                self._check_edit(node, offset + len(data))
+                node.has_pages = True
+                is_written = self._write_if_room(node, offset, data)
+                if not is_written or (node.edits is not None and node.edits.range_count > _RANGES_MAX):
+                    await self._save(node)
+            if is_written:
+                return
+            await self.save_all()
+
+    def _write_if_room(self, node: Node, offset: int, data: bytes) -> bool:
+        """Write, or return False if saving would make room on the local disk."""
+        try:
+            self._write(node, offset, data)
+        except OSError as error:
+            if any(each.edits is not None and each.edits.range_count for each in self._unsaved):
+                return False
+            place = self._options.spool_directory or "the temporary directory"
+            self._report(node, f"can't write to {place}: {error.strerror}: make room, or mount with another --spool")
+            raise
+        return True
+
+    def _report(self, node: Node, problem: str) -> None:
+        self._options.report(f"{path_of(node.name).decode()}: {problem}")
 
     def _write(self, node: Node, offset: int, data: bytes) -> None:
         edits = self._edits_of(node)
@@ -202,7 +217,10 @@ class Contents:
         copy.truncate(0)
         try:
             while piece := await self._read_edited(node, copy.end, _BATCH_BYTES):
-                copy.write(copy.end, piece)
+                if piece.count(0) == len(piece):  # A sparse file mustn't fill the local disk.
+                    copy.truncate(copy.end + len(piece))
+                else:
+                    copy.write(copy.end, piece)
                 if len(piece) < _BATCH_BYTES:
                     break
         except OSError:  # A full local disk mustn't prevent a deletion. The file's readers may get ESTALE.
@@ -266,7 +284,7 @@ class Contents:
         except OSError as error:
             if node in self._unsaved:
                 del self._unsaved[node]
-                self._options.report(f"{path_of(node.name).decode()}: changes were not saved: {error.strerror}")
+                self._report(node, f"changes were not saved: {error.strerror}")
                 self._on_failure(node, error)
             if not node.is_taken:  # SQLite's shared memory must never go back, and no other machine writes to it.
                 self.discard(node)
