@@ -141,7 +141,7 @@ class Coherence:
         """Ask where a node is now, and what it is like. It may turn out to be gone."""
         nodes = self._nodes
         generation, name, identity = nodes.generation, node.name, node.identity
-        file = await self._remote.describe(name) if name and name.startswith(nodes.root.name) else None
+        file = await self._describe(node) if name and name.startswith(nodes.root.name) else None
         if node is nodes.root:
             nodes.update(node, name, file or FOLDER, generation)
         elif identity and file is not None and identity_of(file) == identity:
@@ -156,6 +156,15 @@ class Coherence:
                 nodes.lose(node)
         else:
             nodes.lose(node)
+
+    async def _describe(self, node: Node) -> File | None:
+        """Return the file with a node's name. A user may pass through a directory without reading its marker."""
+        try:
+            return await self._remote.describe(node.name)
+        except RequestError as error:
+            if error.errno == errno.EACCES and node.is_directory and not node.identity:
+                return None
+            raise
 
     def _may_become(self, node: Node, name: Name) -> bool:
         """Return whether a node can follow its file. The watch doesn't reach beyond the mounted folder."""

@@ -25,13 +25,14 @@ from typing import Final
 
 import attrs
 
+from fileserver.client.errors import BadRequestError, DeniedError, NoSuchFileError
 from fileserver.client.past import find_instant
-from fileserver.client.session import Session, Task, expect
+from fileserver.client.session import Session, Task, expect, files_in
 from fileserver.model.answers import Status
 from fileserver.model.commands import DECLARATIONS, Proposal, SetLease
 from fileserver.model.keeping.kept import At
 from fileserver.model.names import name_of
-from fileserver.model.queries import GetStatus, ListFiles
+from fileserver.model.queries import GetStatus, Info, ListFiles, MayWrite
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
 from fileserver.mount.interface import Entry, FileLock, KernelCache, Opened, Process, Space, Stat, StatChange
@@ -84,11 +85,18 @@ class FileSystem:
         self._retries: Final[dict[int, tuple[float, Node | None]]] = {}
         """By pid: when an open failed with ESTALE, and what the process has looked up since."""
         self._tasks: Final[list[Task]] = []
+        self._may_write_all = False
+        self.was_empty = False
+        """Whether the folder had no files at the start, which may be due to a typing error."""
 
     async def start(self) -> None:
         """Check that the folder can be mounted, and start the background tasks. Raises ClientError."""
         session, folder = self._remote.session, self._nodes.root.name
-        await session.call(ListFiles(folder, limit=1))
+        self.was_empty = not files_in(await session.call(ListFiles(folder, limit=1))) and self._options.at is None
+        if self.was_empty and folder:
+            with suppress(NoSuchFileError, DeniedError):
+                await session.call(Info(folder[:-1]))
+                raise BadRequestError(f"{self._options.folder[:-1].decode()} is a file: mount the folder that has it")
         status = expect(Status, await session.call(GetStatus())).values
         if isinstance(size_max := status.get("max_file_bytes"), int):
             self._contents.size_max = size_max
@@ -97,6 +105,9 @@ class FileSystem:
         if self._options.at is not None:
             self._remote.at = At((await find_instant(session, folder, self._options.at, is_prefix=True)).version)
             return
+        with suppress(DeniedError):
+            await session.call(MayWrite(folder or name_of(b"\0")))  # Only a permission for all files covers that name.
+            self._may_write_all = True
         await self._coherence.start()
         self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
         self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
@@ -118,9 +129,9 @@ class FileSystem:
         """Free the local files without saving them. No operation may be running, or follow."""
         self._contents.spools.close()
 
-    async def space(self) -> Space:
-        """Return what ``df`` shows."""
-        return await space_for(self._nodes.root.name, self._remote)
+    async def space(self, node: int) -> Space:
+        """Return what ``df`` shows for a file or directory."""
+        return await space_for(self._nodes[node].name, self._remote)
 
     # Names
 
@@ -256,6 +267,8 @@ class FileSystem:
         is_writable = flags & os.O_ACCMODE != os.O_RDONLY or bool(flags & os.O_TRUNC)
         if is_writable:
             self._lease.check_writable()
+            if not self._may_write_all:  # Shells ignore the error of a close.
+                await self._remote.call(MayWrite(node.name))
         handle, keeps_content = next(self._handles), node.drops == node.completed_drops
         file = self._files[handle] = _OpenFile(node, process.pid, is_writable, node.drops)
         node.handles += 1

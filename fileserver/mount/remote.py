@@ -115,7 +115,7 @@ class Remote:
         translated = RequestError(error)
         if translated.errno == errno.EIO and isinstance(error, NotAppliedError | OutcomeUnknownError):
             if started_at > self._timeout[0]:
-                self._report(str(error))
+                self._report(f"calls fail with EIO: {error}; check the servers with the command status")
             self._timeout = self.driver.now(), str(error)
         return translated
 

@@ -1,4 +1,4 @@
-"""What ``df`` shows: the tightest quota for the mounted folder, within what a server's disk has."""
+"""What ``df`` shows: the tightest quota for a folder, within what a server's disk has."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ class _Files:
         self.lookups.update(entry.stat.node for entry in entries if entry.stat.node)
         return entries
 
-    async def space(self) -> Space:
+    async def space(self, _node: int) -> Space:
         return Space(2**63, 0, 2**63, 1)
 
     async def test_lock(self, _handle: int, lock: FileLock) -> FileLock | None:  # noqa: PT019 - no test

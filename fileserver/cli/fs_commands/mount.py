@@ -96,7 +96,8 @@ async def _serve(client: ClientOptions, options: Options, directory: Path, allow
         hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]  # nohup ignores it.
         for number in (signal.SIGINT, signal.SIGTERM, *hangup):
             asyncio.get_running_loop().add_signal_handler(number, served.end)
-        await served.serve(lambda: _announce(f"mounted {os.fsdecode(options.folder) or 'all files'} on {directory}"))
+        line = f"mounted {os.fsdecode(options.folder) or 'all files'} on {directory}"
+        await served.serve(lambda is_empty: _announce(f"{line} (no files yet)" if is_empty else line))
     finally:
         await session.close()
 

@@ -52,6 +52,7 @@ def check_system() -> None:
 def checked_directory(typed: str, needed: Iterable[str] = ()) -> Path:
     """Return the real path of a mount point. It mustn't hide what this process has ``needed``. Raises MountError."""
     unmount = f"{PROGRAM} -u {shlex.quote(typed)}"
+    in_use = MountError(f"{typed} is already mounted: choose another directory, or unmount it with {unmount}")
     try:
         directory, mode = _probe(typed)
     except FileNotFoundError:
@@ -61,11 +62,13 @@ def checked_directory(typed: str, needed: Iterable[str] = ()) -> Path:
     except OSError as error:
         if error.errno in {errno.ENOTCONN, errno.ECONNABORTED}:
             raise MountError(f"{typed} is a mount whose process has ended: remove it with {unmount}") from None
+        if _is_ours(Path(os.path.abspath(typed))):
+            raise in_use from None
         raise MountError(f"{typed}: {error.strerror}: choose a directory of your own") from None
     if not stat.S_ISDIR(mode):
         raise MountError(f"{typed} isn't a directory: name an empty directory")
-    if (listed := _listed_at(directory)) and listed.kind == f"fuse.{_SUBTYPE}":
-        raise MountError(f"{typed} is already mounted: choose another directory, or unmount it with {unmount}")
+    if _is_ours(directory):
+        raise in_use
     for path in (sys.prefix, sys.base_prefix, __file__, *needed):
         if Path(path).resolve().is_relative_to(directory):
             raise MountError(f"a mount on {typed} would hide {path}, which it needs: choose another directory")
@@ -85,6 +88,10 @@ def _probe(typed: str) -> tuple[Path, int]:
 
     threading.Thread(target=probe, daemon=True).start()
     return result.result(_PROBE_SECONDS)
+
+
+def _is_ours(directory: Path) -> bool:
+    return (listed := _listed_at(directory)) is not None and listed.kind == f"fuse.{_SUBTYPE}"
 
 
 def _listed_at(directory: Path) -> _Listed | None:

@@ -188,8 +188,8 @@ class Operations:
     async def _read_link(self, request: Request) -> bytes:
         return await self._files.read_link(request.node)
 
-    async def _space(self, _request: Request) -> bytes:
-        return wire.encode_space(await self._files.space())
+    async def _space(self, request: Request) -> bytes:
+        return wire.encode_space(await self._files.space(request.node))
 
     # Open files
 

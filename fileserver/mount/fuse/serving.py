@@ -51,8 +51,11 @@ class Mount:
         if self._starting is not None:
             self._starting.cancel()
 
-    async def serve(self, on_mounted: Callable[[], None]) -> None:
-        """Serve until `end` is called or the directory is unmounted. Raises ClientError and MountError."""
+    async def serve(self, on_mounted: Callable[[bool], None]) -> None:
+        """Serve until `end` is called or the directory is unmounted. Raises ClientError and MountError.
+
+        ``on_mounted`` is told whether the folder is empty.
+        """
         self._starting = asyncio.create_task(self._files.start())
         await asyncio.wait([self._starting])
         if self._starting.cancelled():
@@ -77,7 +80,7 @@ class Mount:
             first_steps.push_async_callback(dispatcher.close)
             first_steps.push_async_callback(self._unmount, point)
             self._connect(device, dispatcher)
-            on_mounted()
+            on_mounted(self._files.was_empty)
             await self._ending.wait()
         if self._failure is not None:
             raise MountError(self._failure)

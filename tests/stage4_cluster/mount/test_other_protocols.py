@@ -14,8 +14,10 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from tests.support.clusters import noise
 from tests.support.mounts import error_of, until
+from tests.support.programs import invoke
 
 DATE_NS = 1_600_000_000_123_456_789
 
@@ -63,6 +65,46 @@ def test_a_new_file_gets_a_media_type(a, client, folder):
     assert client.info(f"{folder}index.html").attributes["content-type"] == "text/html"
 
 
+@pytest.mark.parametrize(
+    ("source", "stored", "target", "expected"),
+    [
+        (".index.html.Xy3", None, "index.html", "text/html"),
+        ("page.txt", "text/plain", "page.html", "text/html"),
+        ("page.html", "text/html", "page.html~", None),
+        ("page.txt", "text/x-mine", "page.html", "text/x-mine"),
+    ],
+)
+def test_a_media_type_follows_a_rename_unless_it_was_chosen(a, client, folder, source, stored, target, expected):
+    client.write(folder + source, b"<p>", attributes={"content-type": stored} if stored else {})
+    before = (a / source).stat()
+    (a / source).rename(a / target)
+    assert client.info(folder + target).attributes.get("content-type") == expected
+    after = (a / target).stat()
+    assert (after.st_ino, after.st_mtime_ns) == (before.st_ino, before.st_mtime_ns)
+
+
+def test_a_file_without_room_for_a_media_type_can_be_renamed(a, client, folder):
+    client.write(f"{folder}new", b"<p>", attributes={"filler": "x" * (ATTRIBUTES_BYTES_MAX - 10)})
+    (a / "new").rename(a / "index.html")
+    assert os.listdir(a) == ["index.html"]
+
+
+def test_get_reports_a_pipe_and_downloads_the_rest(a, cluster, folder, tmp_path):
+    os.mkfifo(a / "queue")
+    (a / "file").write_text("content")
+    done = invoke("fs", "--servers", *cluster.servers, "get", folder, tmp_path)
+    assert (done.returncode, os.listdir(tmp_path)) == (5, ["file"])
+    assert b"queue: it is a named pipe" in done.stderr
+
+
+def test_put_keeps_the_owner_of_a_file_that_it_replaces(a, client, folder, tmp_path):
+    client.write(f"{folder}key", b"old", attributes={"mode": "0100600", "uid": "1234", "gid": "5678"})
+    (tmp_path / "key").write_text("renewed")
+    client.put(tmp_path, folder)
+    status = (a / "key").stat()
+    assert (status.st_size, status.st_uid, status.st_gid) == (7, 1234, 5678)
+
+
 def test_times_stay_still_when_a_file_is_saved_and_read(a, client, folder):
     with open(a / "file", "wb", buffering=0) as file:
         file.write(b"content")
@@ -91,10 +133,12 @@ def test_large_and_scattered_writes_arrive(a, client, folder):
     assert client.read(f"{folder}file").content == expected
 
 
-def test_df_shows_the_quota(client, folder, make_mount):
+@pytest.mark.parametrize("is_top", [True, False])
+def test_df_shows_the_quota(a, client, folder, make_mount, is_top):
+    client.delete(folder)
     client.users.set_quota(folder, bytes_max=1 << 20, files_max=10)
     client.write(f"{folder}file", bytes(1 << 18))
-    space = os.statvfs(make_mount(folder).ready().path)
+    space = os.statvfs(make_mount(folder).ready().path if is_top else a / "file")
     assert (space.f_blocks * space.f_frsize, space.f_bavail * space.f_frsize) == (1 << 20, 3 << 18)
     assert (space.f_files, space.f_ffree) == (10, 9)
 

@@ -17,7 +17,7 @@ import pytest
 from fileserver import testing
 from fileserver.client import Client
 from tests.support.clusters import noise, program_environment
-from tests.support.mounts import MakeMount, Mounted, is_mounted, is_waiting, python, until
+from tests.support.mounts import MakeMount, Mounted, error_of, is_mounted, is_waiting, python, until
 from tests.support.programs import children, invoke, is_running, one_line
 
 
@@ -98,6 +98,14 @@ def test_mistakes_get_one_line_with_the_fix(tmp_path: Path, monkeypatch: pytest.
     assert "fusermount3 isn't installed: install the package fuse3" in line(tmp_path)
 
 
+def test_a_slip_in_the_folder_is_pointed_out(make_mount: MakeMount, client: Client, folder: str) -> None:
+    client.write(f"{folder}file", b"content")
+    right, misspelt, file = (make_mount(each) for each in (folder, f"x{folder}", f"{folder}file"))
+    assert right.process.stdout.readline() == f"mounted {folder} on {right.path}\n"
+    assert misspelt.process.stdout.readline() == f"mounted x{folder} on {misspelt.path} (no files yet)\n"
+    assert f"{folder}file is a file" in complaint(file)
+
+
 def test_an_interrupted_start_leaves_no_mount(make_mount: MakeMount) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         mount = make_mount(of=SimpleNamespace(servers=[f"127.0.0.1:{silent.getsockname()[1]}"]))
@@ -123,6 +131,40 @@ def test_two_mounts_share_a_spool_directory(make_mount: MakeMount, client: Clien
             stack.enter_context((mount.ready().path / "file").open("wb")).write(content)
     assert [client.read(f"{folder}{number}/file").content for number in range(2)] == contents
     assert os.listdir(tmp_path / "spool") == []
+
+
+# A small spool
+
+
+@pytest.fixture
+def cramped(mount, make_mount: MakeMount, folder: str, tmp_path: Path) -> Mounted:
+    (tmp_path / "spool").mkdir()
+    mount(tmp_path / "spool", 1 << 20)
+    return make_mount("--spool", tmp_path / "spool", folder).ready()
+
+
+def test_a_write_gets_room_by_saving_other_files(cramped: Mounted, client: Client, folder: str) -> None:
+    contents = {"first": noise(1, 1 << 20), "second": noise(2, 3 << 20)}
+    with ExitStack() as stack:
+        for name, content in contents.items():
+            stack.enter_context((cramped.path / name).open("wb")).write(content)
+    assert {name: client.read(folder + name).content for name in contents} == contents
+    assert cramped.errors() == ""
+
+
+def test_a_full_spool_is_named(cramped: Mounted, tmp_path: Path) -> None:
+    (tmp_path / "spool/other").write_bytes(bytes(1 << 20))
+    assert error_of((cramped.path / "file").write_text, "content") == errno.ENOSPC
+    assert f"can't write to {tmp_path}/spool: No space left on device" in cramped.errors()
+
+
+def test_a_removed_sparse_file_takes_no_room_for_its_holes(cramped: Mounted) -> None:
+    with (cramped.path / "sparse").open("w+b", buffering=0) as file:
+        os.pwrite(file.fileno(), b"end", 8 << 20)
+        os.fsync(file.fileno())
+        (cramped.path / "sparse").unlink()
+        file.write(b"start")
+        assert os.pread(file.fileno(), 9 << 20, 0) == b"start".ljust(8 << 20, b"\0") + b"end"
 
 
 # Options
@@ -152,13 +194,15 @@ def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
             assert done.returncode == 0, done.stderr
             return done.stdout.decode().strip()
 
-        def mount(folder: str, token: str) -> Mounted:
-            variables = program_environment() | {"QUINTET_USER": "anna", "QUINTET_TOKEN": token}
+        def mount(folder: str, token: str, user: str = "anna") -> Mounted:
+            variables = program_environment() | {"QUINTET_USER": user, "QUINTET_TOKEN": token}
             return make_mount(folder, of=cluster, options=tls, env=variables)
 
         tls = ("--ca", cluster.tls.ca)
         as_operator("users", "add", "root", "--admin", "")
         token = as_operator("users", "add", "anna", "--read", "shop/", "--write", "shop/anna/")
+        partial_token = as_operator("users", "add", "ben", "--write", "shop/anna/")
+        as_operator("write", "shop/prices", "old")
         as_operator("users", "remove", "anyone")
         refused, allowed = [mount("shop/", "wrong"), mount("secret/", token)], mount("shop/", token)
         for each in refused:
@@ -168,6 +212,13 @@ def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
         (allowed.path / "anna/file").write_text("hers")
         assert as_operator("cat", "shop/anna/file") == "hers"
         assert error_number(allowed.path / "file", "w") == errno.EACCES
+        assert error_of(os.open, allowed.path / "prices", os.O_WRONLY) == errno.EACCES  # A shell would ignore close.
+        assert (allowed.path / "prices").read_text() == "old"
+        for top, parent in (("shop/", "."), ("", "shop")):
+            shop = mount(top, partial_token, "ben").ready().path / parent
+            assert os.listdir(shop) == ["anna"]
+            (shop / "anna/file").write_text(f"his, through {parent}")
+            assert as_operator("cat", "shop/anna/file") == f"his, through {parent}"
 
 
 # Without the cluster
@@ -225,6 +276,7 @@ def test_calls_fail_after_the_timeout_and_the_mount_recovers(
     own_cluster.kill()
     assert error_number(mount.path / "file", "w") == errno.EIO
     assert own_cluster.servers[0] in mount.errors()
+    assert "is already mounted" in one_line(invoke("fs", "mount", mount.path))
     own_cluster.restart()
     until(lambda: error_number(mount.path / "file", "w") is None)
     own_cluster.kill()

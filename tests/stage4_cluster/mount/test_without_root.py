@@ -111,7 +111,7 @@ def test_the_unit_serves_a_container_across_a_crash(cluster: testing.Cluster, cl
         manager.settimeout(0)
         done = run(script, QUINTET_SERVERS=cluster.servers[0], NOTIFY_SOCKET=f"@{manager.getsockname()[1:].decode()}")
         mounted = "mounted shop/ on /mnt/shop/data"
-        expected = [mounted, "another user is refused", "app", "status 137"]
+        expected = [f"{mounted} (no files yet)", "another user is refused", "app", "status 137"]
         expected += [mounted, "a bind of the mount itself is dead", "1000", "0"]
         assert done.stdout.splitlines() == expected, done.stderr
         assert manager.recv(100) == b"READY=1"
