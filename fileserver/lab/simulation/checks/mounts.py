@@ -18,6 +18,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterator, Mapping, Sequence
+from functools import reduce
 from itertools import count, product, zip_longest
 from stat import S_IFDIR, S_IFREG
 from typing import Final, Literal, NamedTuple, TypeAlias
@@ -318,10 +319,17 @@ class MountChecker:
         elif call.verb == "list":
             self._ends(call)
 
-    def lists(self, call: Call, leaves: list[bytes]) -> None:
-        """Check a listing. Names that have changed meanwhile may be missing."""
+    def lists(self, call: Call, opened: int, leaves: list[bytes]) -> None:
+        """Check a listing. Names that have changed meanwhile may be missing.
+
+        As for ``stat``, the path may be an earlier one of the ``opened`` directory. The entries may not be outdated.
+        """
         states = self._states[call.since : self.now() + 1]
-        for directory in call.reached[0][-1]:
+        directories = call.reached[0][-1]
+        if opened not in directories and opened in states[0].tree.values():
+            earlier = (_number_at(state.tree, call.paths[0]) for state in reversed(self._states[: call.since]))
+            directories = directories | {opened} if opened in earlier else directories
+        for directory in directories:
             contents = [{leaf for parent, leaf in state.tree if parent == directory} for state in states]
             if set.intersection(*contents) <= {*leaves} <= set.union(*contents) and len({*leaves}) == len(leaves):
                 break
@@ -422,6 +430,11 @@ class MountChecker:
 def cells_in(content: bytes) -> list[bytes]:
     """Cut content into cells."""
     return [content[start : start + CELL_BYTES] for start in range(0, len(content), CELL_BYTES)]
+
+
+def _number_at(tree: Tree, path: bytes) -> int:
+    """Return the number of what has a path; -1 if nothing has it."""
+    return reduce(lambda directory, leaf: tree.get((directory, leaf), -1), path.split(b"/"), TOP)
 
 
 def _has_entries(tree: Tree, directory: int | None) -> bool:

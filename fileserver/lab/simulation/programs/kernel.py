@@ -232,16 +232,16 @@ class Kernel:
         paths = path, new_path
         return await self._resolving(process, attempt)
 
-    async def list_directory(self, process: Process, path: bytes) -> list[bytes]:
-        """Return the names in a directory, which takes a request for every three."""
+    async def list_directory(self, process: Process, path: bytes) -> tuple[Inode, list[bytes]]:
+        """Return a directory and its names, which takes a request for every three."""
 
-        async def attempt(is_retry: bool) -> list[bytes]:
+        async def attempt(is_retry: bool) -> tuple[Inode, list[bytes]]:
             inode = await self._walk(process, path.split(b"/") if path else [], is_retry)
             _require_kind(inode, is_directory=True)
             await self._stat(inode)
             handle = await self._ask(self.file_system.open_directory, process, inode.node)
             try:
-                return [leaf async for leaf in leaves(inode, handle) if leaf not in (b".", b"..")]
+                return inode, [leaf async for leaf in leaves(inode, handle) if leaf not in (b".", b"..")]
             finally:
                 self.file_system.release_directory(handle)
 

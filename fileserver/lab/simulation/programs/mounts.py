@@ -33,7 +33,7 @@ from fileserver.mount.options import Options
 from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
-LEAVES: Final = (b"a", b"b", b"f", b"g")
+LEAVES: Final = (b"a", b"b", b"f", b"f.txt")
 """The first two are mostly directories, and the others mostly files."""
 PATHS_ENOUGH: Final = 8
 LOG, OLD_LOG, DATA, LOCK, SHARED = b"log", b"log.1", b"data", b"lock", b"tmp"
@@ -193,8 +193,8 @@ class CheckedProcess:
     async def list_directory(self, path: bytes) -> list[bytes]:
         """Return the names in a directory."""
         call, process = self._begin("list", path)
-        leaves = await self._result(self._kernel.list_directory(process, path), call)
-        self._checker.lists(call, leaves)
+        directory, leaves = await self._result(self._kernel.list_directory(process, path), call)
+        self._checker.lists(call, directory.stat.uid, leaves)
         return leaves
 
     async def size_of(self, path: bytes) -> int:
