@@ -342,7 +342,7 @@ class FileSystem:
         directory = self._nodes[node]
         async with self._tree.mutex:
             await self._coherence.enter(process, directory)
-        self._listings[handle := next(self._handles)] = Listing(directory, self._remote, self._nodes)
+        self._listings[handle := next(self._handles)] = Listing(directory, self._remote, self._nodes, self._coherence)
         return handle
 
     async def read_directory(self, handle: int, offset: int, fits: Callable[[bytes], bool]) -> list[Entry]:

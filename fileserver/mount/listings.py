@@ -11,6 +11,7 @@ from typing import Final
 
 from fileserver.model.files import FOLDER, File, Name, identity_of
 from fileserver.model.names import path_of
+from fileserver.mount.coherence import Coherence
 from fileserver.mount.interface import LEAF_BYTES_MAX, Entry, Stat
 from fileserver.mount.nodes import Node, NodeTable, split
 from fileserver.mount.remote import Remote
@@ -22,10 +23,11 @@ _DOTS: Final = (b".", b"..")
 class Listing:
     """An open directory."""
 
-    def __init__(self, directory: Node, remote: Remote, nodes: NodeTable) -> None:
+    def __init__(self, directory: Node, remote: Remote, nodes: NodeTable, coherence: Coherence) -> None:
         self.directory: Final = directory
         self._remote: Final = remote
         self._nodes: Final = nodes
+        self._coherence: Final = coherence
         self._names: Final[list[Name]] = [*_DOTS]
         """Those up to the end of the page, without the directory's own name."""
         self._page: dict[int, File] = {}
@@ -63,8 +65,14 @@ class Listing:
         return entries
 
     async def _fetch(self, after: Name) -> None:
-        prefix, generation = self.directory.name, self._nodes.generation
+        """Take the next page, unless the directory turns out to have moved. Its old name would seem empty."""
+        directory, generation = self.directory, self._nodes.generation
+        prefix, marker = directory.name, directory.file
         listed = await self._remote.list(prefix, PAGE_FILES, start=prefix + after if after else b"", with_folders=True)
+        if directory.identity and directory is not self._nodes.root and (after or not listed):
+            await self._coherence.refresh(directory)
+            if directory.is_gone or (directory.name, directory.file.version) != (prefix, marker.version):
+                return
         files = {name[len(prefix) :]: file for name, file in listed}
         self._last = next(reversed(files)) if len(listed) == PAGE_FILES else None
         self._page, self._generation = {}, generation

@@ -184,6 +184,20 @@ class Situations:
         await self.me.put(b"f")
         await self.me.runs((self.remote, partial(self._replace, 15)), (self.me, read))
 
+    async def a_directory_is_listed_while_another_machine_renames_it(self) -> None:
+        """An empty listing would make ``rsync --delete`` remove the copies."""
+
+        async def look() -> None:
+            with pytest.raises(FileNotFoundError):  # noqa: PT012 - any of the listings may be the one
+                while True:
+                    assert await self.me.list_directory(b"a") == [b"f"]
+
+        await self.me.make(b"b")
+        await self.me.put(b"b/f")
+        for _ in range(5):
+            await self.me.rename(b"b", b"a")
+            await self.me.runs((self.me, look), (self.remote, partial(self.remote.rename, b"a", b"b")))
+
 
 def play(name: str, cluster: Cluster) -> None:
     simulation = cluster.simulation

@@ -125,6 +125,19 @@ def test_a_directory_hides_a_file_with_its_name_whatever_sorts_between_them(a, c
     assert os.listdir(a).count("x") == 1
 
 
+def test_a_listing_of_several_pages_follows_a_rename_by_another_machine(a, b, client, folder):
+    (a / "old").mkdir()
+    leaves = [f"{number:04}" for number in range(2100)]
+    for start in range(0, len(leaves), 700):
+        with client.transaction() as batch:
+            for leaf in leaves[start : start + 700]:
+                batch.write(f"{folder}old/{leaf}", b"")
+    with os.scandir(a / "old") as entries:
+        first = next(entries)
+        (b / "old").rename(b / "new")
+        assert [each.name for each in (first, *entries)] == leaves
+
+
 def test_too_many_files_are_left_to_mv(a, client, folder):
     for first in range(0, BY_PREFIX_FILES_MAX + 1, 1000):
         with client.transaction() as transaction:
