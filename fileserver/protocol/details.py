@@ -59,11 +59,15 @@ def date_of(date_us: int) -> datetime | None:
     return _EPOCH + min(date_us, DATE_US_MAX) * _MICROSECOND if date_us > 0 else None
 
 
-@lru_cache(maxsize=256)
 def format_date(date_us: int) -> str | None:
     """Return a date as RFC 3339 has it; None for 0."""
-    date = date_of(date_us)
-    return None if date is None else date.isoformat(timespec="microseconds").replace("+00:00", "Z")
+    seconds, fraction = divmod(min(date_us, DATE_US_MAX), MICROSECONDS)
+    return f"{_format_seconds(seconds)}.{fraction:06}Z" if date_us > 0 else None
+
+
+@lru_cache(maxsize=256)
+def _format_seconds(seconds: int) -> str:
+    return (_EPOCH + timedelta(seconds=seconds)).isoformat().removesuffix("+00:00")
 
 
 def encode_attributes(attributes: Attributes) -> bytes:
@@ -103,16 +107,19 @@ def attributes_of(values: Any) -> Attributes:
 
 def encode_entry(name: Name, file: File, clock_us: int, renamed_us: int = 0) -> bytes:
     """Return a file or `FOLDER` as a JSON object in one line."""
-    path = path_of(name)
-    names = _to_json(name.decode("utf-8", "replace")), _to_json(path.decode("utf-8", "replace"))
+    quoted_name, quoted_path = (
+        _quoted(name.decode("utf-8", "replace")),
+        _quoted(path_of(name).decode("utf-8", "replace")),
+    )
+    names = _in_one_line(f'"name": {quoted_name}, "path": {quoted_path}')
     if not file.version:
-        return f'{{"name": {names[0]}, "path": {names[1]}, "folder": true}}'.encode()
+        return f'{{{names}, "folder": true}}'.encode()
     modified = format_date(file.modified_us)
     renamed = f'"renamed": "{format_date(renamed_us)}", ' if renamed_us else ""
     identity = f'"identity": {number}, ' if (number := identity_in(file.attributes)) else ""
     return (
-        f'{{"name": {names[0]}, "path": {names[1]}, "version": {file.version}, "size": {file.size}, '
-        f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_to_json(modified) if modified else "null"}, '
+        f'{{{names}, "version": {file.version}, "size": {file.size}, '
+        f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_quoted(modified) if modified else "null"}, '
         f'{identity}{renamed}"attributes": '
     ).encode() + b"%b}" % encode_attributes(file.attributes)
 
@@ -120,7 +127,7 @@ def encode_entry(name: Name, file: File, clock_us: int, renamed_us: int = 0) -> 
 def parse_entry(line: bytes) -> tuple[Name, File]:
     """Return what `encode_entry` was given, without content and for the clock 0. Raises ValueError."""
     try:
-        return _entry_in(json.loads(line.decode()))
+        return _entry_in(_decode_json(line.decode()))
     except _MALFORMED as error:
         raise ValueError(f"not the description of a file: {error}") from error
 
