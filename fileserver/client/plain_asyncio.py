@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fileserver.client.drivers.plain_asyncio import AsyncioDriver
 from fileserver.client.options import Options
-from fileserver.client.session import PipeliningSession, Session
+from fileserver.client.session import EagerSession, Session
 
 __all__ = ["AsyncioDriver", "asyncio_session"]
 
@@ -12,6 +12,4 @@ __all__ = ["AsyncioDriver", "asyncio_session"]
 def asyncio_session(options: Options) -> Session:
     """Return a new session for the one event loop of this program."""
     driver = AsyncioDriver(options.tls)
-    return PipeliningSession(
-        driver, options.servers, options.timeout_seconds, options.name, options.auth, options.retry
-    )
+    return EagerSession(driver, options.servers, options.timeout_seconds, options.name, options.auth, options.retry)

@@ -18,7 +18,7 @@ from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Channel, Driver, Event, Task, run
 from fileserver.client.core.failures import NoConnectionError
 from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in, versions_in
-from fileserver.client.core.pipelining import PipeliningSession
+from fileserver.client.core.pipelining import EagerSession, PipeliningSession
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Retry, Session
 from fileserver.client.core.uploads import Upload
@@ -34,6 +34,7 @@ __all__ = [
     "Channel",
     "Download",
     "Driver",
+    "EagerSession",
     "Event",
     "NoConnectionError",
     "PipeliningSession",

@@ -66,6 +66,24 @@ class PipeliningSession(Session):
         return queues
 
 
+class EagerSession(PipeliningSession):
+    """A session for one event loop whose requests mostly come one by one.
+
+    A request that is alone needs no queue and no task, which saves a mount a tenth of its time. The price is that the
+    first of a burst travels by itself.
+    """
+
+    _requests = 0
+
+    async def submit(self, call: Call) -> None:
+        """Make the next attempt at a request, at once if no other is in flight."""
+        self._requests += 1
+        try:
+            await (super().submit(call) if self._requests > 1 else self.attempt((call,), call.retries))
+        finally:
+            self._requests -= 1
+
+
 class _Queues(NamedTuple):
     long: _Queue
     queries: _Queue

@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 import attrs
 
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
-from fileserver.client.session import Event, PipeliningSession, Reply
+from fileserver.client.session import EagerSession, Event, Reply
 from fileserver.lab.simulation.checks.mounts import CELL_BYTES, UNCERTAIN, Action, Call, Holder, Verb
 from fileserver.lab.simulation.checks.requests import MOUNTED, Violation
 from fileserver.lab.simulation.cluster.server import SimulatedServer
@@ -46,7 +46,7 @@ WATCH_LAGS_US: Final = (0, 50_000, 700_000)
 LIFE_SECONDS_MAX: Final = 40
 
 
-class _Session(PipeliningSession):
+class _Session(EagerSession):
     """Tells a kernel when the cluster answers. Renewals of the lease don't count, since no call waits for them."""
 
     kernel: Kernel
