@@ -10,7 +10,7 @@ from typing import Final
 
 from fileserver.host.problems import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
-from fileserver.model.metadata import MODE_ATTRIBUTE, format_mode, mode_in, owner_in
+from fileserver.model.metadata import MODE_ATTRIBUTE, exact_mode_in, format_mode, mode_in, owner_in
 
 MODE_HEADER: Final = "File-Mode"
 MODE_PATTERN: Final = "0[0-7]{3,6}"
@@ -30,7 +30,7 @@ def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Mapp
         raise Problem(HTTPStatus.BAD_REQUEST, f"{KEEP_HEADER} must be true or false; it is {keeps_all!r}")
     if keeps_all == "true":
         kept = {key: text for key, text in old if key != MTIME_ATTRIBUTE and not key.startswith(CHECKSUM_PREFIX)}
-    elif (mode := _mode_in(name, old)) is not None and not stat.S_ISLNK(mode):  # A link becomes a regular file.
+    elif _has_plain_mode(name, old):
         kept[MODE_ATTRIBUTE] = dict(old)[MODE_ATTRIBUTE]
     if (text := headers.get(MODE_HEADER.lower())) is not None:
         if not re.fullmatch(MODE_PATTERN, text) or (mode := _mode_in(name, ((MODE_ATTRIBUTE, text),))) is None:
@@ -40,6 +40,12 @@ def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Mapp
     if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
         raise Problem(HTTPStatus.BAD_REQUEST, f"the file's attributes would be too large; leave out {KEEP_HEADER}")
     return attributes
+
+
+def _has_plain_mode(name: bytes, attributes: Attributes) -> bool:
+    """Return whether a mode still fits new content. A link, pipe or device becomes a regular file."""
+    mode = exact_mode_in(dict(attributes)) or _mode_in(name, attributes)
+    return mode is not None and (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
 
 
 def _mode_in(name: bytes, attributes: Attributes) -> int | None:

@@ -441,6 +441,7 @@ def http(cluster, method, path, headers=(), body=None):
         ("0100600", {}, {"mode": "0100600"}),
         ("33152", {"Content-Type": "a/b"}, {"mode": "33152", "content-type": "a/b"}),
         ("0120777", {}, {}),
+        ("010644", {}, {}),
         ("0100600", {"File-Mode": "0640"}, {"mode": "0100640"}),
         ("0100600", {"Keep-Attributes": "true"}, {"mode": "0100600", "content-type": "text/css"}),
     ],
