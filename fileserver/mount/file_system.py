@@ -320,6 +320,7 @@ class FileSystem:
             await self._contents.forget(node)
 
     def _note_failure(self, node: Node, error: OSError) -> None:
+        self._may_write_all &= error.errno != errno.EACCES
         for file in self._files.values():
             if file.node is node and file.is_writable:
                 file.error = error

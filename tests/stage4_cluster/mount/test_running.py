@@ -219,6 +219,9 @@ def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
             assert os.listdir(shop) == ["anna"]
             (shop / "anna/file").write_text(f"his, through {parent}")
             assert as_operator("cat", "shop/anna/file") == f"his, through {parent}"
+        file = mount("shop/anna/", partial_token, "ben").ready().path / "file"
+        as_operator("users", "change", "ben", "--read", "shop/anna/")
+        assert error_of(file.write_text, "refused") == error_of(os.open, file, os.O_WRONLY) == errno.EACCES
 
 
 # Without the cluster
