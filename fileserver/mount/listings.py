@@ -6,6 +6,7 @@ skips nor repeats an entry while others are added or removed.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from typing import Final
 
@@ -14,7 +15,7 @@ from fileserver.model.names import path_of
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.interface import LEAF_BYTES_MAX, Entry, Stat
 from fileserver.mount.nodes import Node, NodeTable, split
-from fileserver.mount.remote import Remote
+from fileserver.mount.remote import Remote, failure
 
 PAGE_FILES = 1000
 _DOTS: Final = (b".", b"..")
@@ -43,8 +44,13 @@ class Listing:
             self._last = self._names[first - 1] if first > len(_DOTS) else b""
             del self._names[first:]
             self._page = {}
-        while first >= len(self._names) and self._last is not None and not self.directory.is_gone:
-            await self._fetch(self._last)
+        while first >= len(self._names) and self._last is not None:
+            if not self.directory.is_gone:
+                await self._fetch(self._last)
+            elif self._last or not self.directory.identity:  # The files may have moved where the node can't follow.
+                raise failure(errno.ESTALE)
+            else:
+                break
         leaves: dict[int, bytes] = {}
         for place in range(offset, len(self._names)):
             if not fits(leaf := _leaf_of(self._names[place])):
@@ -69,9 +75,10 @@ class Listing:
         directory, generation = self.directory, self._nodes.generation
         prefix, marker = directory.name, directory.file
         listed = await self._remote.list(prefix, PAGE_FILES, start=prefix + after if after else b"", with_folders=True)
-        if directory.identity and directory is not self._nodes.root and (after or not listed):
+        if directory is not self._nodes.root and (after or not listed):
             await self._coherence.refresh(directory)
-            if directory.is_gone or (directory.name, directory.file.version) != (prefix, marker.version):
+            may_be_back = not listed and directory.file.version != marker.version
+            if directory.is_gone or directory.name != prefix or may_be_back:
                 return
         files = {name[len(prefix) :]: file for name, file in listed}
         self._last = next(reversed(files)) if len(listed) == PAGE_FILES else None

@@ -125,17 +125,39 @@ def test_a_directory_hides_a_file_with_its_name_whatever_sorts_between_them(a, c
     assert os.listdir(a).count("x") == 1
 
 
-def test_a_listing_of_several_pages_follows_a_rename_by_another_machine(a, b, client, folder):
-    (a / "old").mkdir()
+@pytest.fixture
+def leaves(client, folder):
+    """The names in the directory ``old``, which has several pages and no marker."""
     leaves = [f"{number:04}" for number in range(2100)]
     for start in range(0, len(leaves), 700):
         with client.transaction() as batch:
             for leaf in leaves[start : start + 700]:
                 batch.write(f"{folder}old/{leaf}", b"")
+    return leaves
+
+
+def test_a_listing_follows_a_rename_by_another_machine(a, b, leaves):
+    (a / "old").chmod(0o700)
     with os.scandir(a / "old") as entries:
         first = next(entries)
         (b / "old").rename(b / "new")
         assert [each.name for each in (first, *entries)] == leaves
+
+
+def test_a_listing_that_cannot_follow_a_rename_fails_instead_of_ending_early(a, b, leaves):
+    with os.scandir(a / "old") as entries:
+        next(entries)
+        (b / "old").rename(b / "new")
+        assert error_of(list, entries) == errno.ESTALE
+
+
+def test_a_listing_ends_although_its_directory_keeps_changing(a, b, leaves):
+    os.utime(b / "old")
+    with ThreadPoolExecutor() as pool:
+        listing = pool.submit(os.listdir, a / "old")
+        while not listing.done():
+            os.utime(b / "old")
+    assert listing.result() == leaves
 
 
 def test_too_many_files_are_left_to_mv(a, client, folder):
