@@ -8,14 +8,16 @@ import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
+from operator import gt
 from pathlib import Path
+from subprocess import Popen
 from typing import Final, NamedTuple
 
 from fileserver.host.programs import module_command
 from fileserver.lab.bench.local import local_servers, wait_until
 from fileserver.lab.programs import start_mount, start_process
 from fileserver.lab.torture import database_writer
-from fileserver.local_cluster.launcher import LocalCluster
+from fileserver.local_cluster.launcher import LocalCluster, NotReady
 from fileserver.mount.lease import LEASE_SECONDS
 
 _JOURNAL_MODES: Final = ("delete", "wal")
@@ -57,17 +59,28 @@ class _Machine:
         self._command: Final = [*module_command("fileserver.cli"), "fs", "--servers", servers, "mount", str(path)]
         self._mounted: Final = stack.enter_context(ExitStack())
         self.mount = start_mount(self._mounted, self._command, path)
+        self._writers: Final[dict[str, tuple[Popen[bytes], Popen[bytes]]]] = {}
+        """By journal mode: the writer, and the mount at its start."""
 
     def restart(self) -> None:
         """Mount again. The writers notice that by their errors."""
         self._mounted.close()
         self.mount = start_mount(self._mounted, self._command, self.path)
 
-    def start_writers(self, stack: ExitStack) -> None:
-        """Start the writers, which end with the stack."""
+    def ensure_writers(self, stack: ExitStack) -> None:
+        """Start the writers that aren't running. They end with the stack.
+
+        Linux sends SIGBUS to a program whose mapped file has lost its mount. Any other end raises NotReady.
+        """
         for mode in _JOURNAL_MODES:
+            if mode in self._writers:
+                writer, mount = self._writers[mode]
+                if (status := writer.poll()) is None:
+                    continue
+                if status != -signal.SIGBUS or mount is self.mount:
+                    raise NotReady(f"the writer of {self.path.name}/{mode} has ended with status {status}")
             command = [*module_command(database_writer.__name__), str(self.path / mode)]
-            start_process(stack, command, self._log(mode), self._log(mode).exists)
+            self._writers[mode] = start_process(stack, command, self._log(mode), self._log(mode).exists), self.mount
 
     def acknowledged(self, mode: str) -> list[str]:
         """Return a line for each commit that has succeeded."""
@@ -88,14 +101,14 @@ def torture_databases(
             with closing(sqlite3.connect(machines[0].path / mode, isolation_level=None)) as database:
                 database.executescript(f"PRAGMA journal_mode = {mode}; {database_writer.SCHEMA}")
         with ExitStack() as writers:
-            for machine in machines:
-                machine.start_writers(writers)
-            _await_commits(machines)
+            _await_commits(machines, writers)
             end = time.monotonic() + seconds
             while time.monotonic() < end:
+                for machine in machines:
+                    machine.ensure_writers(writers)
                 time.sleep(dice.uniform(*_CALM_SECONDS))
                 _make_fault(cluster, dice.choice(machines), dice, tell)
-            _await_commits(machines)
+            _await_commits(machines, writers)
         return [_judge(machines, mode) for mode in _JOURNAL_MODES]
 
 
@@ -123,14 +136,16 @@ def _make_fault(cluster: LocalCluster, machine: _Machine, dice: random.Random, t
             (cluster.launch if kills else cluster.resume)(server)
 
 
-def _await_commits(machines: list[_Machine]) -> None:
+def _await_commits(machines: list[_Machine], writers: ExitStack) -> None:
     """Wait until each machine has made another commit to each database."""
-    counts = {(machine, mode): len(machine.acknowledged(mode)) for machine in machines for mode in _JOURNAL_MODES}
-    wait_until(
-        "both machines commit to both databases",
-        lambda: all(len(machine.acknowledged(mode)) > count for (machine, mode), count in counts.items()),
-        _RECOVERY_SECONDS,
-    )
+
+    def count() -> list[int]:
+        for machine in machines:
+            machine.ensure_writers(writers)
+        return [len(machine.acknowledged(mode)) for machine in machines for mode in _JOURNAL_MODES]
+
+    before = count()
+    wait_until("both machines commit to both databases", lambda: all(map(gt, count(), before)), _RECOVERY_SECONDS)
 
 
 def _judge(machines: list[_Machine], mode: str) -> Verdict:
