@@ -71,7 +71,7 @@ class Entry(NamedTuple):
     next_offset: int
     """Where the listing continues after this entry."""
     stat: Stat
-    """Its node is 0 if the entry doesn't count as a lookup."""
+    """The node is 0 if the entry doesn't count as a lookup."""
 
 
 class Space(NamedTuple):

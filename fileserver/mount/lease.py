@@ -40,7 +40,7 @@ class Lease:
 
     def __init__(self, remote: Remote, folder: Name, options: Options) -> None:
         self.word = b""
-        """Names the lease; empty if there is none."""
+        """Names the lease; empty while the mount has no lease."""
         self.holders = 0
         """On how many files processes hold locks."""
         self._remote: Final = remote

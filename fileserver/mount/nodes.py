@@ -47,7 +47,7 @@ class Node:
     number: int
     inode: int
     name: Name
-    """That of a directory ends in a slash, or is empty."""
+    """A directory's name ends in a slash, or is empty."""
     file: File
     """Without content; `FOLDER` for a directory without a marker."""
     mutex: Mutex
@@ -65,7 +65,7 @@ class Node:
     changes: int = 0
     """How often the content may have changed without the kernel's part."""
     shown_changes: int = 0
-    """That count when the kernel was last told the size (`Coherence.show_size`)."""
+    """The value of `changes` when the kernel was last told the size (`Coherence.show_size`)."""
     has_pages: bool = False
     """Whether the kernel may have cached content that it hasn't been told to drop."""
     drops: int = 0

@@ -142,7 +142,7 @@ class Changes:
     def read(self, name: Name) -> File | None:
         """Return a file that the author may read; None if it doesn't exist."""
         buckets = self._state.buckets
-        # Writers may copy public files. The checks of strangers would only fill the table of clients.
+        # Writers may copy public files. The checks of anonymous clients would only fill the table of clients.
         if not name.startswith(self.rights.read) and self.rights.write and buckets.is_public(GET, name):
             self.check_available()
             return (file := self._lookup(name)) and buckets.public_view(name, file)

@@ -1,4 +1,4 @@
-"""Fuzz targets for what strangers can send in a POST form to the S3 port: its body and its policy."""
+"""Fuzz targets for what anonymous clients can send in a POST form to the S3 port: its body and its policy."""
 
 from __future__ import annotations
 

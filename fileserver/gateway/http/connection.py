@@ -316,7 +316,7 @@ class Connection(asyncio.Protocol):
         while not self._is_writable:
             await self._change()
         if self._is_last and (not body.is_complete or len(self._parser.requests) > 1):
-            await self._linger(LINGER_SECONDS if request.is_from_stranger else REQUEST_SECONDS)
+            await self._linger(LINGER_SECONDS if request.is_unauthenticated else REQUEST_SECONDS)
 
     async def _send(self, head: Head, response: Response) -> None:
         body, content = head.body, response.body

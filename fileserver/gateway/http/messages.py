@@ -47,7 +47,7 @@ class Request:
     """The names of the headers that were sent more than once."""
     bucket_in_host: str = ""
     """Empty if the bucket is in the path."""
-    is_from_stranger: bool = False
+    is_unauthenticated: bool = False
     """Whether the cluster has users, and the sender hasn't proved to be one."""
     is_from_other_site: bool = False
     """Whether a page of another site has caused this request to the S3 port."""

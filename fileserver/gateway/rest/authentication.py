@@ -93,7 +93,7 @@ def _challenge(request: Request) -> str:
 
 def _unauthorized(request: Request, detail: str) -> Problem:
     """Return the problem of a client that has to sign in."""
-    request.is_from_stranger = True
+    request.is_unauthenticated = True
     headers = {"WWW-Authenticate": _challenge(request)}
     if _cookie_credentials(request):
         headers["Set-Cookie"] = _NO_COOKIE  # The cookie would hide what the user types into the browser's prompt.
@@ -156,7 +156,7 @@ class Authenticator:
 
     async def sign_in(self, request: Request, _session: RequestSession) -> Response:
         """Answer a POST."""
-        request.is_from_stranger = True
+        request.is_unauthenticated = True
         given = await _form_credentials(request)
         if not await self._has_right_token(identity_of(request)._replace(sign_in=given)):
             raise Problem(HTTPStatus.UNAUTHORIZED, _WRONG_TOKEN, {"WWW-Authenticate": _BEARER})

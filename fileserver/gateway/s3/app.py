@@ -149,7 +149,7 @@ class S3Api:
 
     async def _execute_form(self, request: Request) -> Response:
         """Receive the fields first, since the signature is among them."""
-        request.is_from_stranger = True
+        request.is_unauthenticated = True
         form = Form(request)
         await form.receive_fields(ConnectionLimits.of(self._config).head_seconds)
         sender = await self._authenticator.authenticate_form(request, form_signature(form.fields))

@@ -65,7 +65,7 @@ class Authenticator:
 
         Call this again with ``fresh`` if the server denies something. Raises S3Error and ClientError.
         """
-        request.is_from_stranger = True
+        request.is_unauthenticated = True
         if not is_signed(request):
             sender = await self._without_signature(request)
         elif fresh:
@@ -75,7 +75,7 @@ class Authenticator:
                 sender = self._verify(request)
             except S3Error:
                 sender = await self._verify_afresh(request)
-        request.is_from_stranger = self._has_users and not sender.user
+        request.is_unauthenticated = self._has_users and not sender.user
         if request.raw_query:
             request.headers = headers_in_query(request) | request.headers
         return sender
@@ -83,7 +83,7 @@ class Authenticator:
     async def authenticate_form(self, request: Request, signature: FormSignature | None) -> Sender:
         """Return the sender of a form. A signature in its headers or query doesn't count. Raises as `authenticate`."""
         sender = await (self._verify_afresh(request, signature) if signature else self._without_signature(request))
-        request.is_from_stranger = self._has_users and not sender.user
+        request.is_unauthenticated = self._has_users and not sender.user
         request.headers = headers_in_query(request) | request.headers
         return sender
 

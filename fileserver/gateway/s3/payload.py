@@ -40,7 +40,7 @@ class _Budget:
 
 
 _MEMORY: Final = _Budget(128 << 20)
-_MEMORY_OF_STRANGERS: Final = _Budget(16 << 20)
+_UNAUTHENTICATED_MEMORY: Final = _Budget(16 << 20)
 """For requests without credentials in a cluster with users, so that these can't block the users' uploads."""
 
 
@@ -60,7 +60,7 @@ class Payload:
         self._request: Final = request
         self._session: Final = sender.session
         self._permission: Final = permission
-        self._budget: Final = _MEMORY_OF_STRANGERS if request.is_from_stranger else _MEMORY
+        self._budget: Final = _UNAUTHENTICATED_MEMORY if request.is_unauthenticated else _MEMORY
         self._body = bytearray()  # What has been collected, and neither verified nor passed on.
         self._content: bytes | None = None
         self._is_streamed = False

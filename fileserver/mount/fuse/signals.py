@@ -13,7 +13,7 @@ class Urgency(IntEnum):
     """How much a thread's signals need it to return from its call."""
 
     NONE = 0
-    """It has no signals, or only routine ones such as SIGCHLD and the SIGURG of Go's scheduler."""
+    """The process has no signals, or only routine ones such as SIGCHLD and the SIGURG of Go's scheduler."""
     HANDLER = 1
     """A handler waits to run, and the program will probably go on. Threads that we can't see count as this, too."""
     ENDING = 2

@@ -29,7 +29,7 @@ class ReadingAllowsListing(BuggyServer):
 
 
 class TagsArePublic(BuggyServer):
-    """Strangers see the tags of public files."""
+    """Anonymous clients see the tags of public files."""
 
     conditions = _CALM
 

@@ -146,7 +146,7 @@ def test_listing_can_be_limited_to_a_prefix(cluster, bucket, status):
     assert {status(""), status("?prefix=p"), status("?prefix=" + "x" * 2000), status("", "HEAD")} == {403}
 
 
-def test_whoever_may_only_list_learns_that_a_key_is_missing(bucket, status):
+def test_a_client_that_may_only_list_learns_that_a_key_is_missing(bucket, status):
     bucket.allow(listing(bucket.name, StringLike=["pub/*"]))
     assert [status(each) for each in ("/pub/missing", "/pub/", "/pub/a", "/missing")] == [404, 404, 403, 403]
 

@@ -1,4 +1,4 @@
-"""The leader rewrites patched files by itself, whoever has patched them."""
+"""The leader rewrites patched files by itself, whichever client has patched them."""
 
 from __future__ import annotations
 
