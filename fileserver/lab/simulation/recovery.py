@@ -120,7 +120,9 @@ class _Recovery:
         for probe in self._probes:
             probe.think()
         begun_us = self._loop.now_us
-        bound_us = min(RESTART_US + ELECTIONS * self._options.raft.election_timeout_us_max, RECOVERY_US_MAX)
+        election_us = self._options.raft.election_timeout_us_max
+        bound_us = min(RESTART_US + ELECTIONS * election_us, RECOVERY_US_MAX)
+        bound_us = max(bound_us, 2 * election_us)  # However long the timeouts are, the votes may be split once.
         bound_us += self._snapshot_us() + self._entries_us() + self._founding_us() + self._replay_us() + self._room_us()
         # A save that began while the disk was slow still takes as long as that.
         bound_us += max(0, *(server.calls_done_us - begun_us for server in self._servers))
