@@ -10,7 +10,14 @@ from fileserver.model.answers import Details
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, is_changed_since
 from fileserver.model.queries import Read
-from fileserver.protocol.details import JSON_BYTES_MAX, encode_entry, parse_entry, parse_renamed_us
+from fileserver.protocol.details import (
+    JSON_BYTES_MAX,
+    date_of,
+    encode_entry,
+    format_date,
+    parse_entry,
+    parse_renamed_us,
+)
 from fileserver.protocol.parser import RequestParser
 from tests.stage1_fileserver.protocol.test_parser import parse, whys
 
@@ -97,3 +104,9 @@ def test_the_date_of_a_rename_decides_conditions() -> None:
     assert is_changed_since(21, file.modified_us, details.renamed_us_of(file._replace(version=2)))
     with pytest.raises(ValueError, match="not the date of a rename"):
         parse_renamed_us(b'{"renamed": 5}')
+
+
+def test_a_date_and_its_text_agree():
+    for date_us in (1, 1_790_000_000_000_000, 1_790_000_000_123_456, 2**63):
+        assert date_of(date_us).isoformat(timespec="microseconds").replace("+00:00", "Z") == format_date(date_us)
+    assert date_of(0) is format_date(0) is None
