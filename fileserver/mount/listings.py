@@ -49,8 +49,8 @@ class Listing:
                 await self._fetch(self._last)
             elif self._last or not self.directory.identity:  # The files may have moved where the node can't follow.
                 raise failure(errno.ESTALE)
-            else:
-                break
+            else:  # As on a disk. The C library takes this for the end of the listing.
+                raise failure(errno.ENOENT)
         leaves: dict[int, bytes] = {}
         for place in range(offset, len(self._names)):
             if not fits(leaf := _leaf_of(self._names[place])):
