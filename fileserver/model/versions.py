@@ -18,6 +18,7 @@ version  what is new
          quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`;
          `CheckTags`; `AddKey`; batches have puts in columns, and the history has them in rows of plain writes;
          files have identities; `CheckIdentity`; `SetAttributes`; leases and locks
+4        the commands that are declared with it, and whatever asks for `VERSION_4`
 =======  ==========================================================================================================
 """
 
@@ -25,10 +26,11 @@ from __future__ import annotations
 
 from typing import Final
 
-FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0"}
+FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0"}
 """The first release that supports each version."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 
+VERSION_4: Final = 4
 TYPED_BATCHES_SINCE: Final = 2
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
 SUBSCRIPTIONS_SINCE: Final = 2

@@ -160,7 +160,7 @@ async def test_the_previous_release_stays_out_once_the_version_has_risen(
 
     shutil.rmtree(cluster.place(3))
     cluster.launch(3)
-    await eventually("it says why", lambda: has_logged(cluster, 3, "upgrade it to release 0.4.0 or later"))
+    await eventually("it says why", lambda: has_logged(cluster, 3, "upgrade it to release 0.5.0 or later"))
     status = await eventually("a status", lambda: cluster.status(3))
     assert (status["leader"], status["last_index"]) == (None, 0)
 
