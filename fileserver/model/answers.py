@@ -16,7 +16,7 @@ from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.keeping.kept import Instant, Version
+from fileserver.model.keeping.kept import Instant, Unknown, Version
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
@@ -257,6 +257,7 @@ class FoundInstant:
     """The last change of some files up to a version or a date, or else the instant from which on they are known."""
 
     instant: Instant
+    unknown: Unknown | None = None
 
 
 StreamItem: TypeAlias = FilePage | DumpHead | LostFile | EventPage | VersionPage | RulePage | FoundInstant

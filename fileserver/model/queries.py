@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.keeping.kept import At
+from fileserver.model.keeping.kept import At, Partly
 from fileserver.model.values import value
 
 # Files
@@ -195,7 +195,7 @@ class ListFiles:
     """Whether the files have their dates and attributes."""
     with_folders: bool = False
     """Whether `FOLDER` stands for all files that have the same name up to the next ``/`` after the prefix."""
-    at: int | None = None
+    at: int | Partly | None = None
     """The version at which to show the files; None for now. This needs ``with_details``."""
 
 
@@ -227,7 +227,8 @@ class ListAllVersions:
 class FindInstant:
     """Ask for the `FoundInstant` that stands for a version or a date, if the files are completely known then."""
 
-    when: int
+    when: int | Partly
+    """With `Partly`, unknown files are named in the answer instead of causing an error."""
     is_date: bool = False
     """Whether `when` is in microseconds since 1970."""
     is_prefix: bool = True

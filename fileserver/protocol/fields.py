@@ -17,7 +17,7 @@ from fileserver.model.files import (
     QUOTA_PREFIX_BYTES_MAX,
     VERSION_MAX,
 )
-from fileserver.model.keeping.kept import LATEST_ID, At, RuleState
+from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RuleState
 from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX
 
@@ -149,6 +149,10 @@ VERSION_OR_ANY: Final = _or_star(VERSION, ANY_VERSION)
 VERSION_OR_NOW: Final = _or_star(VERSION, None)
 VERSION_OR_INSTANT: Final = Field(
     _version_or_instant, lambda value: b"@%d" % value.version if isinstance(value, At) else b"%d" % value
+)
+WHEN: Final = Field(
+    lambda word: Partly(VERSION.parse(word[1:])) if word.startswith(b"~") else VERSION.parse(word),
+    lambda value: b"~%d" % value.when if isinstance(value, Partly) else b"%d" % value,
 )
 ID_OR_LATEST: Final = _or_star(VERSION, LATEST_ID)
 LIMIT_OR_SAME: Final = _or_star(_number("the limit"), SAME_LIMIT)

@@ -260,13 +260,21 @@ def encode_stream(
                     yield (encode_error(invalid(why + ("dir-page" if with_details else "a count"))),)
                     return
                 yield ()
-            case FoundInstant(instant):
-                yield (b"INSTANT %d @%d\r\n" % instant,)
+            case FoundInstant():
+                yield _encode_instant(item)
                 return
             case _:
                 yield (encode_error(item),)
                 return
     yield (END,) if is_dump else _sized(_WORDS.get(type(query), b"DIR" if with_details else b"LIST"), collected)
+
+
+def _encode_instant(found: FoundInstant) -> Sequence[bytes]:
+    if not found.unknown:
+        return (b"INSTANT %d @%d\r\n" % found.instant,)
+    names, prefixes = found.unknown
+    lines = [b"file %b\n" % name for name in names] + [b"prefix %b\n" % prefix for prefix in prefixes]
+    return _sized(b"PARTLY %d @%d" % found.instant, [b"".join(lines)])
 
 
 def _lines_of(page: FilePage | EventPage | VersionPage | RulePage, *, with_details: bool) -> bytes:

@@ -65,7 +65,7 @@ from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.file_locks import Claim, parse_spans
 from fileserver.model.files import MICROSECONDS, File, Name, with_flags, with_origin
-from fileserver.model.keeping.kept import Instant
+from fileserver.model.keeping.kept import Instant, Unknown
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
@@ -431,6 +431,12 @@ def _user(name: bytes, rows: list[list[bytes]]) -> User:
     return User(name, 0, HIDDEN_TOKEN if any(token for *_, token in rows) else b"", permissions, requests_per_second)
 
 
+def _partly_known(version: bytes, date: bytes, _size: bytes, content: bytes) -> FoundInstant:
+    rows = _UNKNOWN.rows(content.removesuffix(b"\n"))
+    names, prefixes = (tuple(name for word, name in rows if word == kind) for kind in (b"file", b"prefix"))
+    return FoundInstant(Instant(int(version), int(date)), Unknown(names, prefixes))
+
+
 _FORMS: Final = {
     b"OK": _Form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
     b"QUEUED": _Form(b"QUEUED", Queued),
@@ -439,6 +445,7 @@ _FORMS: Final = {
     b"INFO": _Form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0, parse_renamed_us(line))),
     b"VERSION": _Form(b"VERSION <size>", lambda _size, line: FoundVersion(parse_version(line), 0)),
     b"INSTANT": _Form(b"INSTANT <n> @<n>", lambda *numbers: FoundInstant(Instant(*map(int, numbers)))),
+    b"PARTLY": _Form(b"PARTLY <n> @<n> <size>", _partly_known),
     b"ENTRY": _Form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
     b"WATCH": _Form(b"WATCH <n>", lambda after: Watching(int(after))),
     b"PROGRESS": _Form(b"PROGRESS <n>", lambda version: Progress(int(version))),
@@ -479,6 +486,7 @@ _LOGGED_EVENT: Final = _Form(b"<n> <kind> <word> <n> <n> <word>")
 _UPLOAD: Final = _Form(b"<word> <word> <n> <n> <n> @<n>[ <json>]")
 _PART: Final = _Form(b"<n> <n> <n> @<n> <json>")
 _LOCATION: Final = _Form(b"<n> <n> <n> <n> <n> <n>")
+_UNKNOWN: Final = _Form(b"(file|prefix) <prefix>")
 _CLAIM: Final = _Form(b"<word> <n> <prefix>")
 _QUOTA: Final = _Form(b"<n> <n> <n> <n> <prefix>")
 _SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))

@@ -54,6 +54,24 @@ class At:
     version: int
 
 
+@value
+class Partly:
+    """A version or date at which the client accepts that only some files are known."""
+
+    when: int
+
+
+class Unknown(NamedTuple):
+    """The files whose state at an instant isn't known."""
+
+    names: tuple[Name, ...] = ()
+    prefixes: tuple[Name, ...] = ()
+    """Any file with such a prefix may be unknown too, unless it is listed at that instant. Its name may be lost."""
+
+    def __bool__(self) -> bool:
+        return bool(self.names or self.prefixes)
+
+
 class RuleState(IntEnum):
     """What a rule does with further changes. The log and snapshots contain the numbers."""
 

@@ -12,7 +12,7 @@ import attrs
 from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Version, VersionKind
+from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Partly, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.rule_set import RuleSet
@@ -73,15 +73,17 @@ class KeptStreams:
     def _charge(self, steps: int, size: int = 0) -> None:
         self._account.cost += steps * _STEP_COST + size // _METADATA_BYTES_PER_COST
 
-    def files(self, query: ListFiles, at: int) -> Pages:
+    def files(self, query: ListFiles, when: int | Partly) -> Pages:
         """List files as they were at a version."""
         store, past = self._store, Past(self._store)
+        at = when.when if isinstance(when, Partly) else when
         if at > store.version:
             return Invalid(Reason.FUTURE_VERSION, (store.version,))
         left = VERSION_MAX if query.limit is None else query.limit
         start: bytes | None = b"" if query.start == query.prefix else path_of(query.start)
         while start is not None:
-            if gone := past.unknown(self._prefixes, at):  # Versions may be removed between two pages.
+            # Versions may be removed between two pages.
+            if isinstance(when, int) and (gone := past.unknown(self._prefixes, at)):
                 return gone
             files, start = past.page(self._prefixes, start, at, _STEPS, query.prefix if query.with_folders else None)
             del files[left:]
@@ -94,22 +96,43 @@ class KeptStreams:
     def instant(self, query: FindInstant) -> Pages:
         """Find the last change up to a version or a date."""
         store, past = self._store, Past(self._store)
-        if not query.is_date and query.when > store.version:
+        when, is_date = query.when.when if isinstance(query.when, Partly) else query.when, query.is_date
+        if not is_date and when > store.version:
             return Invalid(Reason.FUTURE_VERSION, (store.version,))
+        if isinstance(query.when, Partly) and query.is_prefix:
+            return (yield from self._partly_known(when, is_date=is_date))
         gaps = past.gaps(self._prefixes, is_prefix=query.is_prefix)
-        when, is_date = query.when, query.is_date
         if gaps is None:
             is_now = not is_date and when == store.version
             return FoundInstant(Instant(store.version, store.date_us)) if is_now else Gone(store.version)
         if any(start[is_date] <= when < end[is_date] for start, end in gaps):
             return Gone(max(gap.end.version for gap in gaps))
-        last = max((gap.end for gap in gaps if gap.end[is_date] <= when), default=BEGINNING)
-        for found in past.changes_up_to(self._prefixes, when, is_date=is_date):
+        last = yield from self._last_change([gap.end for gap in gaps], when, is_date=is_date)
+        return past.unknown(self._prefixes, last.version, is_prefix=query.is_prefix) or FoundInstant(last)
+
+    def _partly_known(self, when: int, *, is_date: bool) -> Pages:
+        past = Past(self._store)
+        named, nameless = past.all_gaps(self._prefixes)
+        # The start of a gap is a change too. Before it, a file that was created then would seem known to be absent.
+        edges = [edge for _, gap in (*named, *nameless) for edge in gap]
+        last = yield from self._last_change(edges, when, is_date=is_date)
+        for _, (start, end) in nameless:
+            if start[is_date] <= when < end[is_date] and end.version <= last.version:
+                return Gone(end.version)  # A date before the rule must not pass for the state in which the rule began.
+        steps = past.unknown_files(self._prefixes, last.version)
+        while (unknown := next(steps)) is None:
+            self._charge(2 * _STEPS)
+            yield _NO_VERSIONS
+        return FoundInstant(last, unknown)
+
+    def _last_change(self, edges: list[Instant], when: int, *, is_date: bool) -> Generator[VersionPage, None, Instant]:
+        """Search the rows and the edges of gaps for the last change up to a version or a date."""
+        last = max((edge for edge in edges if edge[is_date] <= when), default=BEGINNING)
+        for found in Past(self._store).changes_up_to(self._prefixes, when, is_date=is_date):
             last = max(last, found)
             self._charge(_STEPS)
             yield _NO_VERSIONS
-        last = last if is_date else last._replace(version=max(last.version, when))
-        return past.unknown(self._prefixes, last.version, is_prefix=query.is_prefix) or FoundInstant(last)
+        return last if is_date else last._replace(version=max(last.version, when))
 
     def rules(self) -> Pages:
         """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""

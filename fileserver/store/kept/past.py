@@ -12,13 +12,16 @@ import attrs
 
 from fileserver.model.errors import Gone
 from fileserver.model.files import FOLDER, File, Name, without_origin
-from fileserver.model.keeping.kept import Gap, Instant
+from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
 from fileserver.model.names import path_of, path_ranges
 from fileserver.store.kept.row import CURRENT, KEPT, MARKER, Row
 from fileserver.store.state import State
 
 _SPANS_AT_ONCE: Final = 100
 """Searching this many takes about 2 ms."""
+_NAMES_AT_ONCE: Final = 40
+_SEARCHED_NAMES_MAX: Final = 5000
+"""Bounds the search for unknown files in a gap without names. The gap's prefix stands for the other files."""
 _AFTER_SLASH: Final = b"0"
 
 
@@ -53,6 +56,39 @@ class Past:
             return Gone(self._state.version) if at < self._state.version else None
         is_unknown = any(start.version <= at < end.version for start, end in gaps)
         return Gone(max(gap.end.version for gap in gaps)) if is_unknown else None
+
+    def all_gaps(self, prefixes: Iterable[Name]) -> tuple[list[tuple[Name, Gap]], list[tuple[Name, Gap]]]:
+        """Return the gaps of single files, and those of whole prefixes. Without a rule, the whole past is a gap."""
+        state, named, nameless = self._state, [], []
+        for prefix in prefixes:
+            named += state.kept.rules.named_gaps(prefix)
+            nameless += state.kept.rules.nameless_gaps(prefix)
+            if not any(state.kept.rules.covering(prefix)):
+                nameless.append((prefix, Gap(BEGINNING, Instant(state.version, state.date_us))))
+        return named, nameless
+
+    def unknown_files(self, prefixes: Iterable[Name], at: int) -> Iterator[Unknown | None]:
+        """Search in steps for the files with these prefixes that aren't known at a version. The result comes last."""
+        names, affected = (
+            {name for name, (start, end) in gaps if start.version <= at < end.version}
+            for gaps in self.all_gaps(prefixes)
+        )
+        outermost: list[Name] = []
+        for prefix in sorted(affected):
+            if not outermost or not prefix.startswith(outermost[-1]):
+                outermost.append(prefix)
+        for prefix in outermost:
+            if (left := _SEARCHED_NAMES_MAX - len(names)) > 0:
+                names.update(islice(self._names((prefix,), b""), left))
+                yield None
+        unknown = []
+        for count, name in enumerate(sorted(names, key=path_of)):
+            if not count % _NAMES_AT_ONCE:
+                yield None
+            # Gaps are joined to save memory, so a file may be known in spite of one.
+            if not self._known_file(name, at, with_content=False) and self.unknown((name,), at, is_prefix=False):
+                unknown.append(name)
+        yield Unknown(tuple(unknown), tuple(outermost))
 
     def file(self, name: Name, at: int) -> File | Gone | None:
         """Return a file as it was at a version; None if it didn't exist."""

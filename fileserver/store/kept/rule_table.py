@@ -160,15 +160,28 @@ class RuleTable:
 
         The time before a rule is a gap as well.
         """
-        covering = [*self.covering(name)]
-        if not covering:
+        if not self._is_covered(name):
             return None
-        within = [*self.within(name)] if is_prefix else []
-        gaps = [Gap(BEGINNING, rule.known_since) for rule in (covering[0], *within)]
-        gaps += [gap for rule in (*covering, *within) for gap in self._rule_gaps.get(rule.prefix, ())]
         if is_prefix:
-            return gaps + [gap for each, own in self._gaps.items() if each.startswith(name) for gap in own]
-        return [*gaps, *self._gaps.get(name, ())]
+            return [gap for _, gap in (*self.nameless_gaps(name), *self.named_gaps(name))]
+        return [*self._inherited_gaps(name), *self._gaps.get(name, ())]
+
+    def named_gaps(self, prefix: Name) -> list[tuple[Name, Gap]]:
+        """Return the gaps of single files with a prefix."""
+        return [(name, gap) for name, own in self._gaps.items() if name.startswith(prefix) for gap in own]
+
+    def nameless_gaps(self, prefix: Name) -> list[tuple[Name, Gap]]:
+        """Return the gaps that count for all files with this prefix or a longer one, each with that prefix."""
+        gaps = [(prefix, gap) for gap in self._inherited_gaps(prefix)]
+        for rule in self.within(prefix):
+            own = Gap(BEGINNING, rule.known_since), *self._rule_gaps.get(rule.prefix, ())
+            gaps += [(rule.prefix, gap) for gap in own]
+        return gaps
+
+    def _inherited_gaps(self, name: Name) -> list[Gap]:
+        covering = [*self.covering(name)]
+        gaps = [Gap(BEGINNING, rule.known_since) for rule in covering[:1]]
+        return gaps + [gap for rule in covering for gap in self._rule_gaps.get(rule.prefix, ())]
 
     def add_gap(self, name: Name, gap: Gap) -> None:
         """Note that a file isn't known for some time."""

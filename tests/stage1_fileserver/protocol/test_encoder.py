@@ -20,7 +20,7 @@ from fileserver.model.files import (
     VERSION_MAX,
     with_flags,
 )
-from fileserver.model.keeping.kept import LATEST_ID, At
+from fileserver.model.keeping.kept import LATEST_ID, At, Partly
 from fileserver.model.queries import ListFiles, Read
 from fileserver.model.s3.puts import put_of, small_put_in
 from fileserver.protocol import fields
@@ -46,6 +46,7 @@ _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     fields.VERSION_OR_NOW: _NUMBERS | st.none(),
     fields.NUMBYTES: st.binary(max_size=20),
     **dict.fromkeys((fields.SWITCH, fields.BOOLEAN), st.booleans()),
+    fields.WHEN: _NUMBERS | st.builds(Partly, _NUMBERS),
     fields.VERSION_OR_INSTANT: _NUMBERS | st.builds(At, _NUMBERS),
     fields.ID_OR_LATEST: _NUMBERS | st.just(LATEST_ID),
     fields.LIMIT_OR_SAME: _NUMBERS | st.just(commands.SAME_LIMIT),
