@@ -14,6 +14,10 @@ def read_text(path: Path) -> str:
         OSError: the file can't be read.
         UnicodeDecodeError: the file has another encoding.
     """
-    data = path.read_bytes()
+    return re.sub(r"\r\n?", "\n", decode_text(path.read_bytes()))
+
+
+def decode_text(data: bytes) -> str:
+    """Decode UTF-8 or UTF-16, and leave the line endings as they are. Raises UnicodeDecodeError."""
     is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return re.sub(r"\r\n?", "\n", data.decode("utf-16" if is_utf16 else "utf-8-sig"))
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig")

@@ -5,14 +5,18 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from os.path import abspath, basename, exists, isdir, split
+from contextlib import closing, suppress
+from os.path import abspath, basename, exists, expanduser, isdir, realpath, split
 from typing import NamedTuple
+
+import attrs
 
 from fileserver.client.arguments import When, check_when
 from fileserver.client.errors import BadRequestError, NoSuchFileError
 from fileserver.client.sync.local import Directory
 from fileserver.client.sync.parallel import gathered
-from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of
+from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of, parent_of
+from fileserver.client.sync.pattern_mistakes import MistakenPatternError, corrected
 from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report
 from fileserver.client.sync.transfer import Rules, Transfer
@@ -52,7 +56,7 @@ async def transfers_to_put(
     if not client.keeps_attributes:
         report.warn("times and permissions aren't stored until all servers are upgraded")
     await client.prefer_leader()
-    return _transfers(client, ends, report, rules)
+    return await _transfers(client, ends, report, rules)
 
 
 async def transfers_to_get(
@@ -66,13 +70,38 @@ async def transfers_to_get(
     at: When | None = None,
 ) -> list[Transfer]:
     """Return what ``get`` does. Missing sources are reported, unless all are missing."""
-    return _transfers(client, [await _get_ends(client, sources, local, report, follows=follows, at=at)], report, rules)
+    return await _transfers(
+        client, [await _get_ends(client, sources, local, report, follows=follows, at=at)], report, rules
+    )
 
 
-def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rules: Rules) -> list[Transfer]:
+async def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rules: Rules) -> list[Transfer]:
     if rules.deletes and not any(is_directory(root) for each in ends for root in each.roots):
         raise UsageError("--delete is for directories and folders, not for single files")
-    return [Transfer(client, Directory(directory), roots, report, rules) for directory, roots in ends]
+    return [await _with_meant_patterns(Transfer(client, Directory(path), roots, report, rules)) for path, roots in ends]
+
+
+async def _with_meant_patterns(transfer: Transfer) -> Transfer:
+    """Correct or refuse mistaken patterns before anything is changed."""
+    folders = {parent_of(path) if root else path for root, path in transfer.roots.items()}
+
+    def is_top(path: bytes) -> bool:
+        is_remote = not folders.isdisjoint((path, path_of(path)))
+        return is_remote or realpath(expanduser(path)) == realpath(transfer.directory.path)
+
+    async def list_paths() -> set[bytes]:
+        paths = {*await transfer.remote_files()}
+        with closing(transfer.directory), suppress(OSError):  # The transfer itself reports an unusable directory.
+            transfer.directory.open()
+            tree = transfer.local_files()
+            paths.update(tree.files, tree.excluded)
+        return paths
+
+    try:
+        exclusions = await corrected(transfer.rules.exclusions, is_top, list_paths, transfer.report.warn)
+    except MistakenPatternError as error:
+        raise UsageError(str(error)) from None
+    return attrs.evolve(transfer, rules=attrs.evolve(transfer.rules, exclusions=exclusions))
 
 
 async def _put_one(client: Remote, local: bytes, real: bytes, path: bytes | None) -> _Ends:

@@ -6,6 +6,7 @@ names. Here, that would delete files that the user has excluded.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
@@ -51,8 +52,9 @@ class Exclusions:
     """Tells which paths are left alone. The last matching pattern counts, and an excluded directory takes all in it."""
 
     def __init__(self, patterns: Iterable[str] = ()) -> None:
-        """Raise ValueError if a pattern is malformed."""
-        self._rules: Final = [_rule(pattern) for pattern in patterns][::-1]
+        """Take patterns, or lines of a file with their line ends. Raise ValueError if a pattern is malformed."""
+        self.patterns: Final = [pattern for text in patterns for pattern in _patterns_in(os.fsdecode(text))]
+        self._rules: Final = [_rule(pattern) for pattern in self.patterns][::-1]
         self._directories: Final = {b"": False}
 
     def __contains__(self, path: bytes) -> bool:
@@ -79,7 +81,16 @@ class Exclusions:
         return False
 
 
+def _patterns_in(text: str) -> list[str]:
+    """Split text into patterns. As in Git, only a file has comments: ``#*#`` by itself is a pattern."""
+    # The usual patterns for macOS have a carriage return in brackets.
+    lines = re.split(r"\n|\r(?!\])", text.removeprefix("\N{BYTE ORDER MARK}"))
+    return [line for line in lines if line and not (len(lines) > 1 and line.startswith("#"))]
+
+
 def _rule(pattern: str) -> _Rule:
+    if "\0" in pattern:
+        raise ValueError(f"{pattern!r} contains a NUL: write one pattern per line, in UTF-8")
     if pattern.removeprefix("!").startswith(("./", "../")):
         raise ValueError(f"{pattern} would match nothing: begin with / for a path from the top of the source")
     text = re.sub(r"(?<!\\) +\Z", "", pattern.removeprefix("!"))

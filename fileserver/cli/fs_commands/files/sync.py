@@ -9,16 +9,11 @@ import click
 from click.shell_completion import CompletionItem
 
 from fileserver.cli.fs_commands.completion import complete_path
+from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.instants import AT
 
 _OPTIONS: Final = (
-    click.option(
-        "--exclude",
-        "patterns",
-        metavar="PATTERN",
-        multiple=True,
-        help="Neither transfer nor delete what matches this pattern of .gitignore. Can be repeated.",
-    ),
+    with_patterns,
     click.option("--force", "is_forced", is_flag=True, help="Transfer unchanged files too."),
     click.option("--delete", "deletes", is_flag=True, help="Also delete what the source doesn't have."),
     click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes, but make none."),

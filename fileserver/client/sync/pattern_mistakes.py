@@ -1,0 +1,92 @@
+"""Catches patterns that match nothing because they were written for a shell or another tool.
+
+Such a pattern would upload a secret, or delete what it was meant to protect. A pattern that matches any path as Git
+reads it is never questioned.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import suppress
+from shlex import quote
+
+from fileserver.client.sync.exclusions import Exclusions
+from fileserver.model.names import path_of
+
+
+class MistakenPatternError(ValueError):
+    """A pattern matches nothing, but a similar one would."""
+
+
+async def corrected(
+    exclusions: Exclusions,
+    is_top: Callable[[bytes], bool],
+    list_paths: Callable[[], Awaitable[Collection[bytes]]],
+    warn: Callable[[str], None],
+) -> Exclusions:
+    """Return exclusions that also understand whole paths. Raises MistakenPatternError.
+
+    Args:
+        exclusions: the patterns as they were given.
+        is_top: tells whether a path names the directory or folder to which patterns are relative.
+        list_paths: returns the relative paths of both sides. It is only called for unusual patterns.
+        warn: is told about each correction.
+    """
+    patterns: list[str] = []
+    paths: Collection[bytes] | None = None
+    for pattern in exclusions.patterns:
+        patterns.append(pattern)
+        text = pattern.removeprefix("!")
+        negation = pattern.removesuffix(text)
+        top, relative = _split_top(text, is_top)
+        guesses = [] if negation else [*_other_readings(relative)]
+        if not top and not guesses:
+            continue
+        paths = await list_paths() if paths is None else paths
+        if _match_any([text], paths):
+            continue
+        if top and _match_any([f"/{top.strip('/')}/"], paths):  # As in mysite/mysite/, so both readings make sense.
+            guesses = [] if negation else [[relative], *guesses]
+        elif top:
+            warn(f"the pattern {pattern} is read as {negation}{relative}, since patterns begin below {top}")
+            patterns.append(negation + relative)
+            if _match_any([relative], paths):
+                continue
+        for guess in guesses:
+            if _match_any(guess, [path for path in paths if path not in exclusions]):
+                meant = " and ".join(map(quote, guess))
+                raise MistakenPatternError(
+                    f"the pattern {quote(pattern)} excludes nothing: write {meant}, or leave it out"
+                )
+    return Exclusions(patterns)
+
+
+def _split_top(pattern: str, is_top: Callable[[bytes], bool]) -> tuple[str, str]:
+    """Separate the path of the top from a pattern that begins with it."""
+    for slash in re.finditer(r"(?<=[^/])/+(?=[^/])", pattern):
+        if is_top(os.fsencode(top := pattern[: slash.start()] + "/")):
+            return top, "/" + pattern[slash.end() :]
+    return "", pattern
+
+
+def _other_readings(pattern: str) -> Iterator[list[str]]:
+    """Yield the patterns that the user may have meant."""
+    if braces := re.fullmatch(r"(.*)\{(.*,.*)\}(.*)", pattern):
+        yield [braces[1] + each + braces[3] for each in braces[2].split(",")]
+    elif len(listed := re.split(r"[,;|] *| +(?=[*.])", pattern)) > 1:
+        yield listed
+    respellings = (
+        re.sub(r"\s+#.*", "", pattern).strip().strip("'\""),
+        re.sub(r"\\(?=[\w.])|/(?:\.?/)+", "/", pattern),
+        pattern if "*" in pattern else pattern.replace("[", r"\["),
+        os.fsdecode(path_of(os.fsencode(pattern))),
+    )
+    yield from ([each] for each in respellings if each != pattern)
+
+
+def _match_any(patterns: list[str], paths: Collection[bytes]) -> bool:
+    with suppress(ValueError):  # A guess needn't be well-formed.
+        return any(map(Exclusions(patterns).__contains__, paths))
+    return False

@@ -1,0 +1,83 @@
+"""``--exclude`` and ``--exclude-from`` with what people really type and save."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.project.cli.syncing import changes, client, fs, paths, running  # noqa: F401 - fixtures
+from tests.support.trees import contents, make_files
+
+# ruff: noqa: F811
+
+LINES = ".env\n\n# a comment with a [\n*.log\n!keep.log"
+FILES = {".env": b"", "a.log": b"", "keep.log": b""}
+
+
+@pytest.mark.parametrize("top", ["{}/app/", "app/", "app//", "~/app/", "{}/alias/", "t/"])
+def test_a_whole_path_excludes_what_it_names(fs, client, tmp_path, monkeypatch, top):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    files = {"private/key": b"secret", "docs/private/x": b""}
+    make_files(Path("app"), files)
+    Path("alias").symlink_to("app")
+    pattern = top.format(tmp_path) + "private"
+    assert b"is read as /private" in fs("put", "app", "t/", "--exclude", pattern).stderr
+    assert paths(client) == ["t/docs/private/x"]
+    assert changes(fs("get", "t/", "app", "--delete", "--json", "--exclude", pattern)) == []
+    assert contents(Path("app")) == files
+
+
+def test_a_whole_path_among_several_sources(fs, client, tmp_path):
+    make_files(Path("in"), {"a/key": b"", "a/x": b"", "b/key": b""})
+    fs("put", "in/a", "in/b", "t/", "--exclude", str(tmp_path / "in/a/key"))
+    assert paths(client) == ["t/a/x", "t/b/key"]
+
+
+def test_a_pattern_that_matches_keeps_its_meaning(fs, client):
+    make_files(Path("app"), {"app/key": b"", "key": b"", "key,x": b""})
+    fs("put", "app", "t/", "--exclude", "app/key", "--exclude", "key,x")
+    assert paths(client) == ["t/app/", "t/key"]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "meant"),
+    [
+        ("app/.env", "/.env"),
+        ("*.{log,tmp}", "'*.log' and '*.tmp'"),
+        ("*.tmp, .env", "'*.tmp' and .env"),
+        ("*.tmp *.log", "'*.tmp' and '*.log'"),
+        (".env  # secrets", ".env"),
+        ("'.env'", ".env"),
+        ("app\\x", "app/x"),
+        ("a%20b", "'a b'"),
+        ("[id].js", r"'\[id].js'"),
+    ],
+)
+def test_a_pattern_in_another_syntax_is_refused(fs, client, pattern, meant):
+    make_files(Path("app"), FILES | {"app/x": b"", "a b": b"", "[id].js": b""})
+    done = fs("put", "app", "t/", "--exclude", pattern)
+    assert (done.returncode, paths(client)) == (2, [])
+    assert f"write {meant}," in done.stderr.decode()
+
+
+@pytest.mark.parametrize(("encoding", "end"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r")])
+def test_patterns_come_from_files(fs, client, encoding, end):
+    make_files(Path("app"), FILES | {"Icon\r": b""})
+    Path("ignored").write_text(LINES, encoding=encoding, newline=end)
+    Path("more").write_bytes(b"Icon[\r]")
+    fs("put", "app", "t/", "--exclude", "!a.log", "--exclude-from", "ignored", "--exclude-from", "more")
+    assert paths(client) == ["t/a.log", "t/keep.log"]
+
+
+def test_lines_are_patterns_wherever_they_come_from(fs, client):
+    make_files(Path("app"), FILES)
+    fs("put", "app", "t/", "--exclude", LINES)
+    client.put("app", "t/", exclude=LINES.splitlines(keepends=True))
+    assert paths(client) == ["t/keep.log"]
+
+
+@pytest.mark.parametrize("name", ["missing", "app", "latin", "wide"])
+def test_an_unreadable_file_of_patterns_stops_the_transfer(fs, client, name):
+    make_files(Path(), {"app/.env": b"", "latin": b"cl\xe9", "wide": ".env".encode("utf-16-le")})
+    assert (fs("put", "app", "t/", "--exclude-from", name).returncode, paths(client)) == (2, [])
