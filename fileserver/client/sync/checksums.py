@@ -30,6 +30,7 @@ _ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
     "md5chksum": _md5,  # rclone adds this to a multipart upload.
 }
 """By the end of the attribute's key, in order of preference."""
+_HASHES_FIRST: Final = sorted(_ALGORITHMS, key=lambda algorithm: algorithm.startswith("crc"))
 _is_of_whole_content: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}").fullmatch
 """A checksum of the checksums of parts ends in a dash and their number."""
 
@@ -41,9 +42,9 @@ class Checksum(NamedTuple):
     text: str
 
 
-def checksum_in(attributes: Mapping[str, str]) -> Checksum | None:
-    """Return the stored checksum that is best for comparing, if there is any."""
-    for algorithm in _ALGORITHMS:
+def checksum_in(attributes: Mapping[str, str], *, prefers_hash: bool = False) -> Checksum | None:
+    """Return the stored checksum that is fastest to compare, or a hash rather than a CRC; None if there is none."""
+    for algorithm in _HASHES_FIRST if prefers_hash else _ALGORITHMS:
         if _is_of_whole_content(text := attributes.get(CHECKSUM_PREFIX + algorithm, "")):
             return Checksum(algorithm, text)
     return None

@@ -55,6 +55,9 @@ async def has_same_content(
             expected = remote.checksum or await downloaded_checksum(transfer, remote)
             return Digests([expected.algorithm], target).checksum(expected.algorithm) == expected
         if local.size_bytes == remote.size_bytes:
+            if not has_same_time(transfer, local, remote):
+                # The checksum is now the only evidence, and all files that end in their own CRC have the same one.
+                remote = remote._replace(checksum=remote.strongest_checksum)
             return await _has_same_bytes(transfer, path, remote, may_download=may_download)
     return False
 

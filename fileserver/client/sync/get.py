@@ -46,7 +46,7 @@ class Get:
 
     def __init__(self, transfer: Transfer, *, follows: bool) -> None:
         self.has_changed = False
-        """Whether anything local was changed since the caller has reset this."""
+        """Whether anything local other than a time was changed since the caller has reset this."""
         has_folders = any(map(is_directory, transfer.roots))
         self.target: Final = Target(transfer.directory, transfer.report.warn, may_unlock=has_folders)
         self._transfer = transfer
@@ -145,6 +145,8 @@ class _Attempt:
         self._remote: dict[bytes, RemoteFile] = {}
         self._touched: Final[set[bytes]] = set()
         """What was created or changed in some way, but hasn't been reported yet."""
+        self._retimed: Final[set[bytes]] = set()
+        """What has only got another time."""
         self._is_top_new = False
         self._links: Final[dict[bytes, bytes]] = {}
         """The targets of links that are yet to be made."""
@@ -340,6 +342,9 @@ class _Attempt:
         else:
             is_change = self._target.update(path, permissions, mtime_ns)
         if is_change:
+            keeps_mode = permissions in (None, permissions_of(local.mode)) or is_foreign(self._transfer, local)
+            if keeps_mode and path not in self._touched:
+                self._retimed.add(path)
             self._touched.add(path)
 
     async def _get(self, path: bytes, meter: Meter) -> None:
@@ -378,11 +383,13 @@ class _Attempt:
         # A change in place would also show through other hard links, and only the owner may make it.
         is_ours = local.links == 1 and (os.geteuid() in (0, local.owner) or is_foreign(transfer, local))
         try:
-            if not (has_metadata or is_ours):
-                return False
             if not await has_same_content(transfer, path, local, remote, may_download=True):
                 return False
         except PermissionError:  # A file that can't be read can still be replaced.
+            return False
+        if not (has_metadata or is_ours):
+            if permissions in (None, permissions_of(local.mode)):
+                self._retimed.add(path)
             return False
         if not has_metadata:
             self._update(path, local, permissions, None if has_time else remote.mtime_ns)
@@ -458,7 +465,7 @@ class _Attempt:
             elif error is not None:
                 self.fail(path, reason_for(error))
             else:
-                self.has_changed = True
+                self.has_changed |= path not in self._retimed
                 remote = self._remote.get(path)
                 self._transfer.report.changed("get", path, remote.size_bytes if remote else 0)
 

@@ -18,8 +18,16 @@ from fileserver.client.sync.paths import ancestors_of, counterpart_of, is_direct
 from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.transfer import Transfer
-from fileserver.model.files import PATH_BYTES_MAX
-from fileserver.model.metadata import SPECIAL_KINDS, USUAL_DIRECTORY_PERMISSIONS, attributes_for, permissions_of
+from fileserver.model.files import MTIME_ATTRIBUTE, PATH_BYTES_MAX
+from fileserver.model.metadata import (
+    MODE_ATTRIBUTE,
+    SPECIAL_KINDS,
+    USUAL_DIRECTORY_PERMISSIONS,
+    attributes_for,
+    format_mode,
+    format_time,
+    permissions_of,
+)
 from fileserver.model.names import name_of
 
 
@@ -157,8 +165,7 @@ class Put:
 
     async def _put_directory(self, path: bytes, _: Meter) -> None:
         local, remote = self._local[path], self._remote.get(path)
-        if remote is not None and not remote.size_bytes and self._may_skip(local, remote):
-            self._report.unchanged()
+        if remote is not None and not remote.size_bytes and await self._keep(path, local, remote):
             return
         if not self._rules.is_dry_run:
             await self._write(path, b"", local, Digests(STORED))
@@ -166,8 +173,7 @@ class Put:
 
     async def _put_file(self, path: bytes, meter: Meter) -> None:
         directory, local, remote = self._transfer.directory, self._local[path], self._remote.get(path)
-        if remote is not None and self._may_skip(local, remote) and await self._is_stored(path, local, remote):
-            self._report.unchanged()
+        if remote is not None and await self._keep(path, local, remote):
             return
         if self._rules.is_dry_run:
             pass
@@ -186,10 +192,27 @@ class Put:
                     await self._write(path, source, local, await Digests(STORED).add_file(file, local.size_bytes))
         self._report.changed("put", path, local.size_bytes)
 
-    def _may_skip(self, local: LocalFile, remote: RemoteFile) -> bool:
-        """Return whether nothing but the content could call for an upload."""
-        if self._rules.is_forced or not (stat.S_ISLNK(local.mode) or has_same_time(self._transfer, local, remote)):
+    async def _keep(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
+        """Return whether the cluster has the right content. If so, correct the metadata and report the file."""
+        if self._rules.is_forced or not (is_directory(path) or await self._is_stored(path, local, remote)):
             return False
+        corrections = {}
+        if not (remote.is_link or has_same_time(self._transfer, local, remote)):
+            corrections[MTIME_ATTRIBUTE] = format_time(local.mtime_ns)
+        if not self._has_same_mode(local, remote):
+            corrections[MODE_ATTRIBUTE] = format_mode(local.mode)
+        if not corrections:
+            self._report.unchanged()
+            return True
+        # An upload also ends an expiry, and adds the checksums and the type that other programs leave out.
+        if remote.expires or remote.special_kind or remote.checksum is None:
+            return False
+        if not (self._rules.is_dry_run or await self._transfer.client.try_set_attributes(remote, corrections)):
+            return False
+        self._report.changed("put", path, 0)
+        return True
+
+    def _has_same_mode(self, local: LocalFile, remote: RemoteFile) -> bool:
         if remote.is_link or is_foreign(self._transfer, local) or not self._transfer.client.keeps_attributes:
             return True
         if remote.permissions is not None:

@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import NamedTuple
 
-from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError
+from fileserver.client.arguments import attributes_command
+from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError, VersionError
 from fileserver.client.operations import Operations
 from fileserver.client.options import Options
 from fileserver.client.past import explaining_gaps, locate
@@ -18,6 +19,7 @@ from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.sync.paths import is_directory
 from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.answers import Details, Metadata
+from fileserver.model.commands import Check, Proposal
 from fileserver.model.files import MTIME_ATTRIBUTE, Attributes, File, Name
 from fileserver.model.metadata import (
     MODE_ATTRIBUTE,
@@ -52,6 +54,8 @@ class RemoteFile(NamedTuple):
     owner: Attributes = ()
     special_kind: str | None = None
     """One of the `SPECIAL_KINDS`."""
+    strongest_checksum: Checksum | None = None
+    expires: bool = False
 
 
 class Remote(Operations):
@@ -119,6 +123,15 @@ class Remote(Operations):
         except DeniedError:  # A permission for conf/ doesn't include conf.
             return False
 
+    async def try_set_attributes(self, file: RemoteFile, attributes: Mapping[str, str]) -> bool:
+        """Change attributes of a listed file. Return False if the file has changed since, or the cluster can't."""
+        commands = Check(file.name, file.version), attributes_command(file.name, attributes)
+        try:
+            await self.session.call(Proposal(commands, is_transaction=True))
+        except (VersionError, NoSuchFileError, BadRequestError):
+            return False
+        return True
+
     async def go_back(self, path: bytes, at: int | datetime) -> bytes | None:
         """Show an instant of the past from now on. Return the file that had a path then, or else the folder."""
         if is_too_long(name := _name_of_prefix(path)):
@@ -176,4 +189,6 @@ def _described(name: Name, file: File) -> RemoteFile:
         implies_directories,
         owner_in(file.attributes),
         None if file.size else SPECIAL_KINDS.get(stat.S_IFMT(exact_mode_in(attributes))),
+        checksum_in(attributes, prefers_hash=True),
+        bool(file.deadline_us),
     )

@@ -638,3 +638,30 @@ def test_get_removes_its_temporary_files_even_if_they_are_excluded(fs: Run) -> N
     for arguments in (("put", "out", "t/"), ("get", "t/", "out")):
         assert fs(*arguments, "--exclude", ".*").returncode == 0
     assert contents(Path("out")).keys() == {"f", ".mine"}
+
+
+def test_a_new_time_alone_sends_no_content_and_runs_no_command(fs: Run, client: Client) -> None:
+    make_files(Path("in"), {"f": b"x" * 1000, "linked": b"y"})
+    Path("in/empty").mkdir()
+    client.put("in", "t/")
+    client.get("t/", "out")
+    os.link("out/linked", "elsewhere")
+    for path in Path("in").iterdir():
+        os.utime(path, (1e9, 1e9))
+    assert client.put("in", "t/").size_bytes == 0
+    assert fs("get", "t/", "out", "--exec", "touch ran").returncode == 0
+    assert described(Path("out")) == described(Path("in"))
+    assert not Path("ran").exists()
+    Path("in/f").chmod(0o700)
+    assert client.put("in", "t/").size_bytes == 0
+    fs("get", "t/", "out", "--exec", "touch ran")
+    assert Path("ran").exists()
+
+
+def test_files_that_end_in_their_own_crc_are_told_apart(fs: Run) -> None:
+    for time, record in enumerate((b"first", b"other")):
+        make_files(Path("in"), {"f": record + anycrc.Model("CRC32C").calc(record).to_bytes(4, "little")})
+        os.utime("in/f", (time, time))
+        fs("put", "in", "t/")
+        fs("get", "t/", "out")
+        assert contents(Path("out")) == contents(Path("in"))
