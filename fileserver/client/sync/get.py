@@ -8,6 +8,7 @@ import stat
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from io import FileIO
+from itertools import pairwise
 from typing import Final
 
 import attrs
@@ -38,6 +39,7 @@ from fileserver.model.names import name_of
 
 _ATTEMPTS: Final = 5
 _LINK_BYTES_MAX: Final = 4095
+_HOLE: Final = bytes(4096)
 _BARE_FOLDER: Final = RemoteFile(b"", 0, 0, 0, None, None, False, None)
 
 
@@ -492,10 +494,23 @@ class _Sink:
         self._position = 0
 
     def write(self, data: bytes, /) -> None:
-        """Write all of the bytes."""
-        self._position += len(data)
+        """Write all of the bytes. Blocks of zeros become holes."""
         if self._digests is not None:
             self._digests.write(data)
-        while data:
-            data = data[self._file.write(data) :]
+        start = 0
+        if _HOLE in data:
+            edges = range(-self._position % len(_HOLE), len(data), len(_HOLE))
+            for begin, end in pairwise((0, *edges, len(data))):
+                if _HOLE.startswith(data[begin:end]):
+                    self._write_at(self._position + start, data[start:begin])
+                    start = end
+        self._write_at(self._position + start, data[start:])
+        self._position += len(data)
+        if data and start == len(data):
+            self._file.truncate(self._position)
         self._meter.reach(self._position)
+
+    def _write_at(self, offset: int, data: bytes) -> None:
+        while data:
+            count = os.pwrite(self._file.fileno(), data, offset)
+            offset, data = offset + count, data[count:]

@@ -665,3 +665,15 @@ def test_files_that_end_in_their_own_crc_are_told_apart(fs: Run) -> None:
         fs("put", "in", "t/")
         fs("get", "t/", "out")
         assert contents(Path("out")) == contents(Path("in"))
+
+
+@pytest.mark.parametrize("offsets", [(), (0, 4095, 4096, 1_000_001), ((8 << 20) - 1,)])
+def test_holes_stay_holes(fs: Run, offsets: tuple[int, ...]) -> None:
+    with Path("in").open("wb") as file:
+        file.truncate(8 << 20)
+        for offset in offsets:
+            os.pwrite(file.fileno(), b"x", offset)
+    fs("put", "in", "t/f")
+    fs("get", "t/f", "out")
+    assert Path("out").read_bytes() == Path("in").read_bytes()
+    assert (Path("out").stat().st_blocks - Path("in").stat().st_blocks) * 512 < 1 << 20
