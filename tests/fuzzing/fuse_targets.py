@@ -120,7 +120,7 @@ def _run(data: bytes) -> Hashable:
     _result(served.undo(request, reply))
     assert not any(files.lookups.values())
     assert not +files.handles
-    return request.opcode, len(reply) // 256, request.is_repeatable
+    return request.opcode, len(reply) // 256
 
 
 def _examples() -> list[bytes]:

@@ -3,11 +3,10 @@
 Most calls finish without waiting, so a call begins at once, and gets a task only if it suspends.
 
 Once we have read a request, not even SIGKILL ends its caller before we reply. But calls of the file system can't be
-cancelled. So a slow call whose caller has a signal is *abandoned*: the caller gets an error, and the call goes on.
+cancelled. So a slow call whose caller has a fatal signal is *abandoned*: the caller gets EIO, and the call goes on.
 
-* A query is abandoned with EINTR.
-* A change is abandoned only if its program is to end, and with EIO, like any change whose outcome is unknown. Programs
-  repeat a call after EINTR, which would append twice.
+A signal with a handler ends only the wait for a lock, as on NFS. Programs don't expect EINTR from a disk, and the
+kernel wouldn't restart their calls, not even with SA_RESTART.
 """
 
 from __future__ import annotations
@@ -16,19 +15,21 @@ import asyncio
 import errno
 import logging
 from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 import attrs
 
 from fileserver.mount.fuse import wire
 from fileserver.mount.fuse.operations import Handler, Operations, Request
-from fileserver.mount.fuse.signals import Urgency, urgency_of
+from fileserver.mount.fuse.signals import is_dying
 from fileserver.mount.fuse.wire import Opcode
 from fileserver.mount.interface import KernelCache
 
 PATIENCE_SECONDS: Final = 0.7
 """How long a call runs before it can be abandoned."""
 _CHECK_SECONDS: Final = 0.1
+_PROBES_MAX: Final = 32
 _ERROR_NUMBER_END: Final = 512
 """The kernel rejects a reply with a higher number, and would leave its caller waiting."""
 _CLOSES: Final = frozenset({Opcode.FLUSH, Opcode.RELEASE, Opcode.RELEASEDIR})
@@ -41,7 +42,8 @@ class _Call:
     request: Request
     began_at: float
     task: asyncio.Task[None]
-    urgency: Urgency = Urgency.NONE
+    probe: asyncio.Task[None] | None = None
+    """Finds out whether the caller is dying."""
 
 
 class Dispatcher:
@@ -60,6 +62,8 @@ class Dispatcher:
         self._forgets: Final[list[Request]] = []
         """These wait until no call is abandoned, since the kernel no longer keeps the nodes of such a call alive."""
         self._check: asyncio.TimerHandle | None = None
+        self._probes: Final = ThreadPoolExecutor(_PROBES_MAX)
+        """A probe can block until its call ends, so probes mustn't use up the threads that calls need."""
         self._default_error = errno.ENOSYS
 
     def receive(self, message: bytes) -> None:
@@ -150,20 +154,20 @@ class Dispatcher:
         """Abandon calls. This polls, because the kernel reports only the first signal of a call, and none at exit."""
         self._check = self._loop.call_later(_CHECK_SECONDS, self._check_callers) if self._waiting else None
         slow_before = self._loop.time() - PATIENCE_SECONDS
-        # A program that has handled its signal closes its files next, and mustn't have to wait anew for each of them.
-        ending = {call.request.pid for call in self._abandoned.values() if call.urgency is Urgency.ENDING}
-        for call in list(self._waiting.values()):
-            request, is_close = call.request, call.request.opcode == Opcode.FLUSH
-            if is_close and request.pid in ending:
-                call.urgency = Urgency.ENDING
-            elif call.began_at < slow_before and (request.is_interrupted or is_close):
-                call.urgency = urgency_of(request.pid)
-            if call.urgency >= (Urgency.HANDLER if request.is_repeatable else Urgency.ENDING):
-                self._abandon(request)
+        # A dying program closes its files next, and mustn't have to wait anew for each of them.
+        dying = {call.request.pid for call in self._abandoned.values()}
+        for call in self._waiting.values():
+            request = call.request
+            may_have_signal = request.is_interrupted or request.opcode == Opcode.FLUSH
+            if may_have_signal and call.probe is None and (call.began_at < slow_before or request.pid in dying):
+                call.probe = self._loop.create_task(self._abandon_if_dying(call))
 
-    def _abandon(self, request: Request) -> None:
-        self._abandoned[request.number] = self._waiting.pop(request.number)
-        self._reply(request, errno.EINTR if request.is_repeatable else errno.EIO)
+    async def _abandon_if_dying(self, call: _Call) -> None:
+        request = call.request
+        if await self._loop.run_in_executor(self._probes, is_dying, request.pid) and request.number in self._waiting:
+            self._abandoned[request.number] = self._waiting.pop(request.number)
+            self._reply(request, errno.EIO)
+        call.probe = None
 
 
 def _number_of(problem: Exception, request: Request) -> int:

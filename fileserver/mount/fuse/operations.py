@@ -23,9 +23,6 @@ if TYPE_CHECKING:
     from fileserver.mount.file_system import FileSystem
 
 _FINDS_NODE: Final = frozenset({Opcode.LOOKUP, Opcode.SYMLINK, Opcode.MKNOD, Opcode.MKDIR, Opcode.CREATE})
-_QUERIES: Final = frozenset(
-    {Opcode.LOOKUP, Opcode.GETATTR, Opcode.READLINK, Opcode.STATFS, Opcode.OPENDIR, Opcode.READDIRPLUS, Opcode.GETLK}
-)
 
 
 class Request:
@@ -47,16 +44,6 @@ class Request:
     def process(self) -> Process:
         """The caller."""
         return Process(self.pid, self.uid, self.gid)
-
-    @property
-    def is_repeatable(self) -> bool:
-        """Whether the caller can safely be told to try again, while this call goes on.
-
-        A read isn't, because it may serve a page fault, where any error becomes SIGBUS.
-        """
-        if self.opcode == Opcode.OPEN:
-            return not wire.FLAGS.unpack_from(self.body)[0] & os.O_TRUNC
-        return self.opcode in _QUERIES
 
 
 Handler = Callable[[Request], Coroutine[Any, Any, bytes]]
@@ -263,7 +250,7 @@ class Operations:
             await self._files.unlock(handle, lock)
         else:
             waits = request.opcode == Opcode.SETLKW
-            await self._files.lock(handle, lock, waits=waits, is_interrupted=lambda: request.is_interrupted)
+            await self._files.lock(handle, lock, waits=waits, is_interrupted=lambda: waits and request.is_interrupted)
         return b""
 
 

@@ -227,7 +227,10 @@ def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
 # Without the cluster
 
 CALL = """
-import os, sys
+import ctypes, fcntl, os, signal, sys
+libc = ctypes.CDLL(None)  # Python's own functions would hide EINTR.
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+{setup}
 os.chdir(sys.argv[1])
 file = os.open("file", os.O_RDWR | os.O_APPEND)
 print("ready", flush=True)
@@ -256,7 +259,7 @@ def test_callers_can_be_ended_while_the_cluster_is_away(own_cluster: testing.Clu
         callers = []
         for place, call in enumerate(calls):
             client.write(f"{place}/file", b"content ")
-            callers.append(stack.enter_context(python(CALL.format(call=call), mount.path / str(place))))
+            callers.append(stack.enter_context(python(CALL.format(setup="", call=call), mount.path / str(place))))
             assert callers[-1].stdout.readline() == "ready\n"
         own_cluster.kill()
         for caller in callers:
@@ -270,6 +273,34 @@ def test_callers_can_be_ended_while_the_cluster_is_away(own_cluster: testing.Clu
     assert (mount.path / "3/file").read_bytes() in {b"content ", b"content once"}
     mount.process.terminate()
     assert mount.exit_status() == 0
+
+
+def test_a_signal_with_a_handler_ends_no_call(own_cluster: testing.Cluster, make_mount: MakeMount) -> None:
+    mount = make_mount(of=own_cluster, options=("--timeout", "10m")).ready()
+    calls = {
+        "assert libc.open(b'file', os.O_RDONLY) > 0": signal.SIGALRM,
+        "assert libc.mkdir(b'new', 0o700) == 0": signal.SIGTERM,
+        "assert libc.write(file, b'once', 4) == 4": signal.SIGINT,
+        "assert libc.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB) == 0": signal.SIGUSR1,
+        "os.stat('missing')": signal.SIGKILL,
+    }
+    setup = "for name in 'ALRM', 'TERM', 'INT', 'USR1': signal.signal(signal.Signals['SIG' + name], lambda *_: None)"
+    with ExitStack() as stack, Client(own_cluster.servers) as client:
+        callers = []
+        for place, call in enumerate(calls):
+            client.write(f"{place}/file", b"")
+            callers.append(stack.enter_context(python(CALL.format(setup=setup, call=call), mount.path / str(place))))
+            assert callers[-1].stdout.readline() == "ready\n"
+        own_cluster.kill()
+        for caller, number in zip(callers, calls.values(), strict=True):
+            print(file=caller.stdin, flush=True)
+            assert caller.stdout.readline() == "calling\n"
+            until(lambda caller=caller: is_waiting(caller.pid))
+            caller.send_signal(number)
+        callers.pop().wait()  # By now, the mount has looked at the earlier signals too.
+        own_cluster.restart()
+        assert [caller.wait() for caller in callers] == [0] * len(callers)
+    assert (mount.path / "2/file").read_bytes() == b"once"
 
 
 def test_calls_fail_after_the_timeout_and_the_mount_recovers(
