@@ -18,7 +18,7 @@ from tests.support.effort import effort
 from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
 _FIGURE = "figure"
-RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439"}
+RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439", "0.4.0": "aa5ff649"}
 """The commit of each."""
 
 
@@ -100,6 +100,12 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_3(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.3.0, which has cluster version 2."""
     return _checkout_of(RELEASES["0.3.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_4(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.4.0, which has cluster version 3."""
+    return _checkout_of(RELEASES["0.4.0"], tmp_path_factory)
 
 
 def _checkout_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:

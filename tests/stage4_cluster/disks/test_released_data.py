@@ -10,10 +10,12 @@ from pathlib import Path
 import pytest
 import trio
 
+from fileserver.client import Client
 from tests.support.accounts import set_user, signed_in
 from tests.support.clusters import ROOT, Cluster, MakeCluster, noise, program_command, program_environment, run_program
 from tests.support.dates import date_of_upgrade
 from tests.support.line_client import change, connected
+from tests.support.release_0_4 import kept_versions_in, use_kept_versions
 from tests.support.released_data import ARCHIVES, unpack
 
 WHENS = (b"before", b"after")
@@ -114,7 +116,7 @@ async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
     return seen
 
 
-@pytest.mark.parametrize("release", ["previous", "release_0_3"], ids=["0.2.0", "0.3.0"])
+@pytest.mark.parametrize("release", ["previous", "release_0_3", "release_0_4"], ids=["0.2.0", "0.3.0", "0.4.0"])
 async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
@@ -149,3 +151,34 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     assert done.returncode == 0, done.stderr
     assert await everything_in(restored, with_past=False) == present
     assert not has_details or await details_in(restored, with_uploads=False) == details[: -len(WHENS)]
+
+
+async def test_the_kept_versions_of_release_0_4_open(
+    make_cluster: MakeCluster, release_0_4: Path, tmp_path: Path
+) -> None:
+    def past_of(cluster: Cluster) -> list[object]:
+        with Client(f"127.0.0.1:{cluster.port(1)}") as client:
+            return [client.rules(), *(kept_versions_in(client, folder) for folder in ("before/", "after/"))]
+
+    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster.checkout = release_0_4
+    await cluster.start()
+    with Client(f"127.0.0.1:{cluster.port(1)}") as client:
+        use_kept_versions(client, "before/")
+        while "snapshot made" not in cluster.log(1):
+            client.write("filler", noise(2, 50_000))
+        use_kept_versions(client, "after/")
+    expected = past_of(cluster)
+    command = program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "backup")
+    await trio.run_process(command, env=program_environment(release_0_4), capture_stdout=True)
+    cluster.checkout = ROOT
+    for _ in range(2):  # The second start finds the raised cluster version.
+        await cluster.stop(1)
+        await cluster.start(1)
+        assert past_of(cluster) == expected
+
+    restored = make_cluster(1)
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    assert past_of(restored) == expected

@@ -9,12 +9,14 @@ from pathlib import Path
 
 import pytest
 
+from fileserver.client import Client
 from fileserver.model.versions import SUPPORTED_VERSION
 from tests.support.checkpoints import make_checkpoint
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
 from tests.support.dates import date_of_upgrade
 from tests.support.gateway import Web
 from tests.support.line_client import change, connected
+from tests.support.release_0_4 import kept_versions_in, use_kept_versions
 from tests.support.steady_work import more_than, steady_work
 
 OLD_NAMES = ["old/a%20b", "old/a%2520b", "old/100%", "old/a%41", "old/%FF"]
@@ -110,6 +112,31 @@ async def test_clients_notice_no_upgrade_from_release_0_3(make_cluster: MakeClus
             writes = [int(line.split()[0]) for line in changes if b" write " in line]
             earlier = [await client.ask(b"read large/a %d\r\n" % version) for version in writes]
             assert [each[-200_002:-2] for each in earlier] == [noise(step, 200_000) for step in range(5)]
+
+
+async def test_clients_notice_no_upgrade_from_release_0_4(make_cluster: MakeCluster, release_0_4: Path) -> None:
+    """Every server has the same past, whichever release has proposed and applied the changes."""
+    cluster = make_cluster(3, snapshot_log_bytes=20_000)
+    cluster.checkout = release_0_4
+    await cluster.start()
+    expected = {}
+    with steady_work(cluster, servers=3) as counts:
+        for step, (server, checkout) in enumerate(((1, ROOT), (2, ROOT), (2, release_0_4), (2, ROOT), (3, ROOT))):
+            await eventually("version 3 is in use", lambda server=server: uses_version(cluster, server, 3))
+            with Client(f"127.0.0.1:{cluster.port(server)}") as client:
+                use_kept_versions(client, f"{step}/")
+                expected[f"{step}/"] = kept_versions_in(client, f"{step}/")
+            cluster.checkout = checkout
+            await cluster.stop(server)
+            before = sum(counts)
+            await eventually("clients go on", lambda before=before: more_than(counts, before + 30))
+            await cluster.start(server)
+        await eventually("the cluster version rises", lambda: has_risen(cluster))
+    await cluster.same_everywhere()
+    for server in cluster.ids:
+        with Client(f"127.0.0.1:{cluster.port(server)}") as client:
+            assert {folder: kept_versions_in(client, folder) for folder in expected} == expected
+            assert [int(client.read(f"counter-{number}").content) for number in range(3)] == counts
 
 
 async def test_the_version_rises_as_far_as_all_servers_allow(make_cluster: MakeCluster, release_0_3: Path) -> None:
