@@ -41,6 +41,11 @@ class Coherence:
         self._settled = 0
         """The kernel has dropped what the events up to this version have outdated."""
 
+    @property
+    def confirmed_at(self) -> float:
+        """When the watch last proved that the cluster works, on the clock of leases."""
+        return self._watcher.feed.confirmed_at
+
     # Events
 
     async def start(self) -> None:

@@ -284,13 +284,17 @@ class Contents:
         except OSError as error:
             if node in self._unsaved:
                 del self._unsaved[node]
-                self._report(node, f"changes were not saved: {error.strerror}")
-                self._on_failure(node, error)
+                self.report_loss(node, error)
             if not node.is_taken:  # SQLite's shared memory must never go back, and no other machine writes to it.
                 self.discard(node)
                 self._nodes.doubt(node)
             raise
         self.discard(node)
+
+    def report_loss(self, node: Node, error: OSError) -> None:
+        """Tell the operator and the file's writers that accepted writes are lost."""
+        self._report(node, f"changes were not saved: {error.strerror}")
+        self._on_failure(node, error)
 
     def _steps(self, edits: Edits) -> Iterator[_Step]:
         """Yield the transactions that save edits. Most saves take one, so that nobody sees a part of them."""

@@ -16,6 +16,7 @@ What a kernel has to do
 from __future__ import annotations
 
 import errno
+import math
 import os
 import stat
 from collections.abc import Callable
@@ -30,6 +31,7 @@ from fileserver.client.past import find_instant
 from fileserver.client.session import Session, Task, expect, files_in
 from fileserver.model.answers import Status
 from fileserver.model.commands import DECLARATIONS, Proposal, SetLease
+from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import At
 from fileserver.model.names import name_of
 from fileserver.model.queries import GetStatus, Info, ListFiles, MayWrite
@@ -41,7 +43,7 @@ from fileserver.mount.listings import Listing
 from fileserver.mount.locks import Locks
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.options import Options
-from fileserver.mount.remote import Remote, failure
+from fileserver.mount.remote import Remote, RequestError, failure
 from fileserver.mount.space import space_for
 from fileserver.mount.tree import Tree
 
@@ -68,6 +70,7 @@ class FileSystem:
     def __init__(self, session: Session, kernel: KernelCache, options: Options) -> None:
         folder = name_of(options.folder)
         self._options: Final = options
+        self._kernel: Final = kernel
         self._remote: Final = Remote(session, options.report)
         self._nodes: Final = NodeTable(folder, session.driver, kernel, options)
         self._coherence: Final = Coherence(
@@ -86,6 +89,11 @@ class FileSystem:
         """By pid: when an open failed with ESTALE, and what the process has looked up since."""
         self._tasks: Final[list[Task]] = []
         self._may_write_all = False
+        self._is_ending = False
+        self._timed_out_at = -math.inf
+        """When writes were last lost because the cluster didn't answer, on the clock of leases."""
+        self._losses: Final[set[int]] = set()
+        """The nodes that have lost writes, unless a ``close`` or ``fsync`` has reported that before the end began."""
         self.was_empty = False
         """Whether the folder had no files at the start, which may be due to a typing error."""
 
@@ -112,6 +120,26 @@ class FileSystem:
         self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
         self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
         self._tasks.append(session.driver.spawn(lambda: self._lease.keep(lambda: self._locks.needs_lease), "renew"))
+
+    @property
+    def has_lost_writes(self) -> bool:
+        """Whether writes were lost while the mount was ending, in an outage that lasts, or unknown to their program.
+
+        A program that exits ignores the result of closing its files, and it has to exit before ``fusermount3 -u``.
+        """
+        return bool(self._losses) or self._timed_out_at > self._coherence.confirmed_at
+
+    def begin_to_end(self) -> None:
+        """Count every further loss for `has_lost_writes`."""
+        self._is_ending = True
+
+    async def collect_mapped_writes(self) -> None:
+        """Make the kernel write the pages that programs have changed through mappings, which drops those pages."""
+        for file in self._files.values():
+            # SQLite rebuilds its shared memory anyway, and would get SIGBUS instead of an error without the pages.
+            if file.is_writable and not file.node.is_taken and not file.node.is_private:
+                self._kernel.drop_content(file.node.number)
+        await self._kernel.settle()
 
     async def close(self) -> None:
         """Save all edits, release the locks, and end the background tasks."""
@@ -291,9 +319,11 @@ class FileSystem:
                 await self._contents.save(file.node)
         except OSError:
             self._locks.unlock_soon(file.node, everything)
+            self._note_reported(file)
             raise
         await self._locks.unlock(file.node, everything)
         if file.error is not None:  # This stays, since the descriptor may be a copy whose result nobody looks at.
+            self._note_reported(file)
             raise OSError(file.error.errno, file.error.strerror)
 
     async def fsync(self, handle: int) -> None:
@@ -302,6 +332,7 @@ class FileSystem:
         try:
             await self._contents.save(file.node)
         finally:
+            self._note_reported(file)
             error, file.error = file.error, None
         if error is not None:
             raise OSError(error.errno, error.strerror)
@@ -319,7 +350,15 @@ class FileSystem:
         if not node.handles:
             await self._contents.forget(node)
 
+    def _note_reported(self, file: _OpenFile) -> None:
+        if file.error is not None and not self._is_ending:
+            self._losses.discard(file.node.number)
+
     def _note_failure(self, node: Node, error: OSError) -> None:
+        if not node.is_taken:
+            self._losses.add(node.number)
+            if isinstance(error, RequestError) and error.errno == errno.EIO and error.reason is not Reason.LEASE_LOST:
+                self._timed_out_at = self._remote.driver.lease_time()
         self._may_write_all &= error.errno != errno.EACCES
         for file in self._files.values():
             if file.node is node and file.is_writable:
@@ -335,6 +374,16 @@ class FileSystem:
         """Write at an offset, or with ``is_append`` wherever the file ends."""
         node = self._files[handle].node
         await (self._contents.append(node, data) if is_append else self._contents.write(node, offset, data))
+
+    async def write_late(self, handle: int, offset: int, data: bytes, *, is_append: bool = False) -> None:
+        """Do a `write` that its program believes to be made already, so that a failure is a loss."""
+        file = self._files[handle]
+        try:
+            await self.write(handle, offset, data, is_append=is_append)
+        except OSError as error:
+            if file.error is None and not file.node.is_taken:
+                self._contents.report_loss(file.node, error)
+            raise
 
     # Directories
 

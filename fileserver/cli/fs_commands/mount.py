@@ -19,12 +19,13 @@ import click
 
 from fileserver.cli.common import PathOption, check_directory, discard_output, fail, warn
 from fileserver.cli.fs_commands.connection import client_options
-from fileserver.cli.fs_commands.errors import explained_errors
+from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
 from fileserver.cli.fs_commands.instants import AT
 from fileserver.cli.terminal import one_line
+from fileserver.client.errors import OutcomeUnknownError
 from fileserver.client.options import Options as ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
-from fileserver.mount.fuse.mounting import MountError, check_system, checked_directory
+from fileserver.mount.fuse.mounting import LostWritesError, MountError, check_system, checked_directory
 from fileserver.mount.options import Options
 
 _DISK_TEMPORARY: Final = "/var/tmp"
@@ -56,7 +57,8 @@ def mount(
     Any number of machines can mount a folder at once, and locks hold across all of them. Without FOLDER, DIR shows all
     files. With --at, it shows the past and is read-only. This needs Linux and fusermount3.
 
-    The command stays in the foreground. ^C, SIGTERM or fusermount3 -u DIR saves what is left and ends it.
+    The command stays in the foreground. ^C, SIGTERM or fusermount3 -u DIR saves what is left and ends it. The exit
+    status is 5 if writes couldn't be saved.
     """
     if len(paths) not in {1, 2} or not paths[-1]:
         raise click.UsageError("name a directory, or a folder and a directory, such as: shop/ /mnt/shop")
@@ -83,6 +85,8 @@ def mount(
 
         with explained_errors():
             uvloop.run(_serve(client, options, directory, allow_other))
+    except LostWritesError as error:
+        fail(str(error), EXIT_STATUS[OutcomeUnknownError])
     except MountError as error:
         fail(str(error))
 

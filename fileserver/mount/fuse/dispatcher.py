@@ -85,9 +85,9 @@ class Dispatcher:
         if self._check is None:
             self._check = self._loop.call_later(_CHECK_SECONDS, self._check_callers)
 
-    async def close(self) -> None:
-        """Refuse further requests, and wait for the running calls. Those that wait for locks are interrupted."""
-        self._handlers, self._default_error = {}, errno.ENOTCONN
+    async def restrict(self, handlers: dict[int, Handler]) -> None:
+        """Refuse all other requests from now on, and wait for the running calls. Waits for locks are interrupted."""
+        self._handlers, self._default_error = handlers, errno.ENOTCONN
         calls = [*self._waiting.values(), *self._abandoned.values()]
         for call in calls:
             call.request.is_interrupted = True
@@ -124,8 +124,8 @@ class Dispatcher:
             error, body = 0, await handler(request)
         except Exception as problem:  # noqa: BLE001 - a bug costs only this request
             error, body = _number_of(problem, request), b""
-            if error == errno.EINTR and not self._handlers:  # Without a signal, the caller would see ERESTARTSYS.
-                error = errno.ENOTCONN
+            if error == errno.EINTR and request.opcode not in self._handlers:
+                error = errno.ENOTCONN  # Without a signal, the caller would see ERESTARTSYS.
         self._waiting.pop(request.number, None)
         if request.number not in self._abandoned and self._reply(request, error, body):
             return

@@ -84,6 +84,8 @@ class Operations:
             Opcode.IOCTL: _refusal(errno.ENOTTY),
         }
         self.handlers: Final = {int(opcode): handler for opcode, handler in handlers.items()}
+        self.last_handlers: Final[dict[int, Handler]] = {Opcode.WRITE: self._write_if_mapped}
+        """The handlers that remain while the mount ends."""
 
     def forget(self, request: Request) -> None:
         """Handle FORGET or BATCH_FORGET, which get no reply."""
@@ -198,9 +200,17 @@ class Operations:
         handle, offset, size, write_flags, flags = wire.IO_IN.unpack_from(request.body)
         if len(data := request.body[wire.IO_IN.size :]) != size:
             raise MalformedError(f"a write of {size} bytes has {len(data)}")
-        is_append = bool(flags & os.O_APPEND) and not write_flags & wire.WRITE_FROM_CACHE
-        await self._files.write(handle, offset, data, is_append=is_append)
+        if write_flags & wire.WRITE_FROM_CACHE:
+            await self._files.write_late(handle, offset, data)
+        else:
+            await self._files.write(handle, offset, data, is_append=bool(flags & os.O_APPEND))
         return wire.WRITE_OUT.pack(size)
+
+    async def _write_if_mapped(self, request: Request) -> bytes:
+        _, _, _, write_flags, _ = wire.IO_IN.unpack_from(request.body)
+        if not write_flags & wire.WRITE_FROM_CACHE:
+            raise OSError(errno.ENOTCONN, "the mount is ending")
+        return await self._write(request)
 
     async def _flush(self, request: Request) -> bytes:
         handle, _, owner = wire.RELEASE_IN.unpack_from(request.body)

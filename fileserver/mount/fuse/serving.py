@@ -18,7 +18,7 @@ from fileserver.mount.file_system import FileSystem
 from fileserver.mount.fuse import wire
 from fileserver.mount.fuse.dispatcher import Dispatcher
 from fileserver.mount.fuse.invalidations import Invalidations
-from fileserver.mount.fuse.mounting import MountError, MountPoint
+from fileserver.mount.fuse.mounting import LostWritesError, MountError, MountPoint
 from fileserver.mount.fuse.operations import Operations, Request
 from fileserver.mount.fuse.wire import Feature
 from fileserver.mount.options import Options
@@ -47,6 +47,7 @@ class Mount:
     def end(self, failure: str | None = None) -> None:
         """Let `serve` unmount, save and return; with a ``failure``, it raises MountError instead."""
         self._failure = self._failure or failure
+        self._files.begin_to_end()
         self._ending.set()
         if self._starting is not None:
             self._starting.cancel()
@@ -76,14 +77,26 @@ class Mount:
             device = last_steps.enter_context(io.FileIO(point.device, "r+"))
             last_steps.callback(self._kernel.close)
             last_steps.callback(self._disconnect, device)
-            dispatcher = Dispatcher(Operations(self._files), self._kernel, partial(os.write, point.device))
-            first_steps.push_async_callback(dispatcher.close)
+            operations = Operations(self._files)
+            dispatcher = Dispatcher(operations, self._kernel, partial(os.write, point.device))
+            first_steps.push_async_callback(self._drain, dispatcher, operations)
             first_steps.push_async_callback(self._unmount, point)
             self._connect(device, dispatcher)
             on_mounted(self._files.was_empty)
             await self._ending.wait()
+        if self._files.has_lost_writes:
+            if self._failure is not None:
+                self._options.report(self._failure)
+            raise LostWritesError("some writes couldn't be saved: check the files that are named above")
         if self._failure is not None:
             raise MountError(self._failure)
+
+    async def _drain(self, dispatcher: Dispatcher, operations: Operations) -> None:
+        """Take the last writes from the kernel."""
+        # Reads are refused first, or a program could fetch a page again and change it after it has been collected.
+        await dispatcher.restrict(operations.last_handlers)
+        await self._files.collect_mapped_writes()
+        await dispatcher.restrict({})
 
     def _connect(self, device: io.FileIO, dispatcher: Dispatcher) -> None:
         """Answer INIT, which the kernel has queued while mounting, and begin to read the other requests."""

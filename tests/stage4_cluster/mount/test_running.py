@@ -7,8 +7,8 @@ import os
 import signal
 import socket
 import subprocess
-from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -52,6 +52,79 @@ def test_a_signal_saves_open_files_and_unmounts(
         os.close(descriptor)
     assert (is_mounted(mount.path), mount.errors()) == (False, "")
     assert client.read(f"{folder}open").content == b"unsaved"
+
+
+WRITER = """
+import mmap, os, sys
+file = os.open(sys.argv[1], os.O_RDWR)
+mapped = mmap.mmap(file, 0)
+print(mapped[:].decode(), flush=True)
+for line in sys.stdin:
+    exec(line)
+    print("done", flush=True)
+"""
+
+
+@contextmanager
+def writer_of(path: Path) -> Iterator[Callable[[str], None]]:
+    """Let another process open and map a new file. Yield a function that runs a statement in that process."""
+
+    def run(statement: str) -> None:
+        print(statement, file=writer.stdin, flush=True)
+        assert writer.stdout.readline() == "done\n"
+
+    path.write_bytes(b"old")
+    with python(WRITER, path) as writer:
+        assert writer.stdout.readline() == "old\n"
+        yield run
+
+
+def test_a_signal_saves_writes_through_a_mapping(make_mount: MakeMount, client: Client, folder: str) -> None:
+    mount = make_mount(folder).ready()
+    with writer_of(mount.path / "file") as run:
+        run("mapped[:] = b'new'")
+        mount.process.terminate()
+        assert (mount.exit_status(), mount.errors()) == (0, "")
+    assert client.read(f"{folder}file").content == b"new"
+
+
+@pytest.mark.parametrize("write", ["mapped[:] = b'new'", "os.write(file, b'new')"])
+def test_writes_lost_at_the_end_give_status_5(own_cluster: testing.Cluster, make_mount: MakeMount, write: str) -> None:
+    mount = make_mount(of=own_cluster, options=("--timeout", "2")).ready()
+    with writer_of(mount.path / "file") as run:
+        own_cluster.kill()
+        run(write)
+        mount.process.terminate()
+        assert mount.exit_status() == 5
+    assert "file: changes were not saved" in mount.errors()
+
+
+@pytest.mark.parametrize(("is_closed", "status"), [(False, 5), (True, 0)])
+def test_an_earlier_refusal_gives_status_5_unless_the_program_was_told(
+    make_mount: MakeMount, cluster: testing.Cluster, folder: str, is_closed: bool, status: int
+) -> None:
+    mount = make_mount(folder).ready()
+    assert invoke("fs", "--servers", *cluster.servers, "quota", folder, "--bytes", "5000").returncode == 0
+    descriptor = os.open(mount.path / "file", os.O_WRONLY | os.O_CREAT)
+    os.write(descriptor, bytes(10_000))
+    until(lambda: "changes were not saved" in mount.errors())
+    if is_closed:
+        assert error_of(os.close, descriptor) == errno.EDQUOT
+    mount.process.terminate()
+    assert mount.exit_status() == status
+    if not is_closed:
+        error_of(os.close, descriptor)
+
+
+def test_unmounting_after_an_outage_has_cost_writes_gives_status_5(
+    own_cluster: testing.Cluster, make_mount: MakeMount
+) -> None:
+    mount = make_mount(of=own_cluster, options=("--timeout", "2")).ready()
+    with writer_of(mount.path / "file") as run:  # The process exits without looking at the result of a close.
+        own_cluster.kill()
+        run("os.write(file, b'new')")
+    subprocess.run(["fusermount3", "-u", "-z", mount.path], check=True)
+    assert mount.exit_status() == 5
 
 
 def test_unmounting_ends_all_processes(make_mount: MakeMount, tmp_path: Path) -> None:
