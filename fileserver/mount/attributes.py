@@ -87,19 +87,19 @@ def for_new_file(
 ) -> Attributes:
     """Return the attributes of a new file or directory.
 
-    The mount's own user isn't stored as the owner, so that users with different numbers can share their files.
+    A mount for one user doesn't store that user as the owner, so that users with different numbers can share their
+    files. If others are allowed in, a program has the number of the mount's user only by chance.
     """
-    gid = creator.gid
-    if parent.mode & stat.S_ISGID:
+    gid, inherits_group = creator.gid, bool(parent.mode & stat.S_ISGID)
+    if inherits_group:
         gid, mode = parent.gid, mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
     attributes = attributes_for(path, options.date_ns(), mode)
-    for key, number, usual in (
-        (UID_ATTRIBUTE, creator.uid, options.uid),
-        (GID_ATTRIBUTE, gid, options.gid),
-        (_DEVICE, device, 0),
-    ):
-        if number != usual:
-            attributes[key] = str(number)
+    if options.allows_others or creator.uid != options.uid:
+        attributes[UID_ATTRIBUTE] = str(creator.uid)
+    if options.allows_others or inherits_group or gid != options.gid:
+        attributes[GID_ATTRIBUTE] = str(gid)
+    if device:
+        attributes[_DEVICE] = str(device)
     return tuple(sorted(attributes.items()))
 
 
@@ -125,15 +125,17 @@ def for_write(date_ns: int) -> dict[str, str]:
     return {MTIME_ATTRIBUTE: format_time(date_ns), _CTIME: ""}
 
 
-def for_change(change: StatChange, old: Metadata, date_ns: int) -> dict[str, str]:
+def for_change(change: StatChange, old: Metadata, date_ns: int, options: Options) -> dict[str, str]:
     """Return the changes of attributes for ``chmod``, ``chown`` or ``utimensat``; none for a mere ``truncate``."""
     if change._replace(size=None) == StatChange():
         return {}
     attributes = {_CTIME: format_time(date_ns)}
     if change.mode is not None:
         attributes[MODE_ATTRIBUTE] = format_mode(stat.S_IFMT(old.mode) | stat.S_IMODE(change.mode))
-    for key, number, present in ((UID_ATTRIBUTE, change.uid, old.uid), (GID_ATTRIBUTE, change.gid, old.gid)):
-        if number not in (None, present):
+        if options.allows_others:  # The new mode mustn't lock out the present owner on the next machine.
+            attributes |= {UID_ATTRIBUTE: str(old.uid), GID_ATTRIBUTE: str(old.gid)}
+    for key, number in ((UID_ATTRIBUTE, change.uid), (GID_ATTRIBUTE, change.gid)):
+        if number is not None:
             attributes[key] = str(number)
     if change.mtime_ns is not None:
         attributes[MTIME_ATTRIBUTE] = format_time(change.mtime_ns)

@@ -170,7 +170,7 @@ class Contents:
             if change.size is not None:
                 edits.truncate(change.size)
                 edits.attributes.update(for_write(date_ns))
-            edits.attributes.update(for_change(change, old, date_ns))
+            edits.attributes.update(for_change(change, old, date_ns, self._options))
             if may_defer:
                 self._defer(node)
             else:

@@ -23,6 +23,8 @@ class Options(NamedTuple):
     uid: int = 0
     """With `gid`, the owner of files that have none."""
     gid: int = 0
+    allows_others: bool = False
+    """Whether other users of the machine may use the mount."""
     spool_directory: str | None = None
     """Where unsaved writes are kept; None for the system's temporary directory."""
     date_ns: Callable[[], int] = time.time_ns

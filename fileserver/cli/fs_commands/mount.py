@@ -75,6 +75,7 @@ def mount(
             at=at,
             uid=os.getuid(),
             gid=os.getgid(),
+            allows_others=allow_other,
             spool_directory=str(spool),
             report=warn,
         )
@@ -84,19 +85,19 @@ def mount(
         import uvloop  # noqa: PLC0415 - the help needn't wait for this
 
         with explained_errors():
-            uvloop.run(_serve(client, options, directory, allow_other))
+            uvloop.run(_serve(client, options, directory))
     except LostWritesError as error:
         fail(str(error), EXIT_STATUS[OutcomeUnknownError])
     except MountError as error:
         fail(str(error))
 
 
-async def _serve(client: ClientOptions, options: Options, directory: Path, allows_others: bool) -> None:
+async def _serve(client: ClientOptions, options: Options, directory: Path) -> None:
     from fileserver.mount.fuse.serving import Mount  # noqa: PLC0415 - the help needn't wait for this
 
     session = asyncio_session(client)
     try:
-        served = Mount(session, options, directory, allows_others=allows_others)
+        served = Mount(session, options, directory)
         hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]  # nohup ignores it.
         for number in (signal.SIGINT, signal.SIGTERM, *hangup):
             asyncio.get_running_loop().add_signal_handler(number, served.end)

@@ -31,10 +31,9 @@ _REQUESTS_PER_TURN: Final = 16
 class Mount:
     """A folder on a directory. It needs asyncio's event loop, and a session with an `AsyncioDriver`."""
 
-    def __init__(self, session: Session, options: Options, directory: Path, *, allows_others: bool = False) -> None:
+    def __init__(self, session: Session, options: Options, directory: Path) -> None:
         self._options: Final = options
         self._directory: Final = directory
-        self._allows_others: Final = allows_others
         self._loop: Final = asyncio.get_running_loop()
         self._kernel: Final = Invalidations()
         self._files: Final = FileSystem(session, self._kernel, options)
@@ -71,7 +70,7 @@ class Mount:
                 self._directory,
                 f"quintet:{os.fsdecode(self._options.folder)}",
                 is_read_only=self._options.is_read_only or self._options.at is not None,
-                allows_others=self._allows_others,
+                allows_others=self._options.allows_others,
             )
             last_steps.callback(self._kernel.join)
             device = last_steps.enter_context(io.FileIO(point.device, "r+"))
