@@ -29,5 +29,5 @@ def kept_versions_in(client: Client, folder: str) -> list[object]:
         (each.name, each.version, each.modified, each.attributes, client.read(name, version=each.version).content)
         for name in (f"{folder}{size}{end}" for size in (10, 200_000) for end in ("", "-renamed"))
         for each in client.versions(name)
-        if each.is_kept and not each.is_deleted
+        if each.is_kept and not each.is_deletion
     ] + [(each.name, each.version, client.read(each.name).content) for each in client.list(folder)]

@@ -150,7 +150,14 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
     assert done.returncode == 0, done.stderr
     assert await everything_in(restored, with_past=False) == present
-    assert not has_details or await details_in(restored, with_uploads=False) == details[: -len(WHENS)]
+    if has_details:
+        found = await details_in(restored, with_uploads=False)
+        assert without_identities(found) == without_identities(details[: -len(WHENS)])
+
+
+def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
+    """Parse replies to ``info``. The backups of these releases don't contain identities."""
+    return [json.loads(reply.splitlines()[1]) | {"identity": None} for reply in replies]
 
 
 async def test_the_kept_versions_of_release_0_4_open(
