@@ -31,7 +31,7 @@ from fileserver.config import Address, ClusterConfig
 from fileserver.config.addresses import ALL_INTERFACES, ip_of
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
-_CHANGING_GETS: Final = frozenset({"/set", "/delete"})
+CHANGING_GETS: Final = frozenset({"/set", "/delete"})
 _match_host: Final = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::[0-9]*)?").fullmatch
 _find_forwarded_host: Final = re.compile(r'(?:^|;) ?host="?([^";]*)', re.IGNORECASE).search
 _FOREIGN: Final = (
@@ -88,7 +88,7 @@ class Origins:
         if site in {"same-origin", "none"}:
             return None
         if site is None and origin is None:
-            is_foreign = path.partition("?")[0] in _CHANGING_GETS and self._is_of_other_page(headers)
+            is_foreign = path.partition("?")[0] in CHANGING_GETS and self._is_of_other_page(headers)
             return _FOREIGN if is_foreign else None
         if origin is not None and self.is_own(origin, host):
             return None

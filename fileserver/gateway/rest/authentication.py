@@ -2,7 +2,7 @@
 
 The server process checks the token, with the ``auth`` of the line protocol. The cookie has the token itself, so it
 works with every server and after a restart. Scripts can't read it, and browsers don't send it with requests of other
-sites.
+sites. ``/set`` and ``/delete`` ignore the cookie, since a mere link or image in a stored file can ask for them.
 
 A proxy with its own sign-in passes its ``Authorization`` on. So the cookie takes precedence, and a header that can't be
 a user and a token is ignored.
@@ -21,9 +21,11 @@ import attrs
 
 from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.sessions import Identity, RequestSession, Sessions
 from fileserver.host.http_limits import REQUEST_SECONDS
+from fileserver.host.origins import CHANGING_GETS
 from fileserver.host.problems import Problem
 from fileserver.model.errors import Reason
 from fileserver.model.queries import GetStatus, SignIn
@@ -37,14 +39,14 @@ _ATTRIBUTES: Final = "HttpOnly; SameSite=strict"
 _NO_COOKIE: Final = f'{COOKIE}=""; Max-Age=0; {_ATTRIBUTES}'
 _BASIC: Final = 'Basic realm="quintet", charset="UTF-8"'
 _BEARER: Final = 'Bearer realm="quintet"'
-_HOW: Final = (
-    "sign in with Authorization: Basic, with a user and a token, or Bearer <user>.<token>, or on the page at /"
-)
+_HOW: Final = "sign in with Authorization: Basic, with a user and a token, or Bearer <user>.<token>"
 
 
 def _cookie_credentials(request: Request) -> SignIn | None:
-    """Return the user and the token in the cookie, if there is one."""
-    for cookie in request.headers.get("cookie", "").split(";"):
+    """Return the user and the token in the cookie, if there is one and it counts for this request."""
+    if "cookie" not in request.headers or path_of_url(request) in CHANGING_GETS:
+        return None
+    for cookie in request.headers["cookie"].split(";"):
         name, _, value = cookie.strip().partition("=")
         if name == COOKIE:
             with suppress(ValueError):
@@ -139,7 +141,9 @@ class Authenticator:
         """Return 401 if signing in can help, and else 403."""
         identity = identity_of(request)
         if not (identity.sign_in or identity.certified_user):
-            return _unauthorized(request, f"this needs a permission; {_HOW}")
+            takes_cookie = path_of_url(request) not in CHANGING_GETS
+            page = ", or on the page at /" if takes_cookie else "; signing in on the page doesn't count here"
+            return _unauthorized(request, f"this needs a permission; {_HOW}{page}")
         if error.reason is Reason.WRONG_TOKEN or (identity.sign_in and not await self._has_right_token(identity)):
             return _unauthorized(request, _WRONG_TOKEN)
         return Problem(HTTPStatus.FORBIDDEN, "this needs a permission that you don't have; ask an admin")

@@ -207,3 +207,13 @@ def test_only_an_admin_changes_rules_and_purges(web: Web) -> None:
     assert anna("POST", f"/revert/{file}?version={version}").status == 204
     assert anna("GET", "/versions/other").status == 403
     anna("DELETE", f"/files/{file}")
+
+
+@pytest.mark.parametrize("target", ["/set?key=conf/a&val=y", "/delete?key=conf/a", "/%64elete?key=conf/a"])
+def test_the_cookie_is_no_permission_to_change_files_with_a_get(web: Web, target: str) -> None:
+    cookie = web("POST", "/session", '{"user": "root", "token": "secret"}').headers["set-cookie"].partition(";")[0]
+    answer = web("GET", target, Cookie=cookie, Sec_Fetch_Site="same-origin")
+    assert answer.status == 401
+    assert "set-cookie" not in answer.headers, "the user stays signed in"
+    assert web("GET", target, Cookie=cookie, Authorization=basic("anna", "secret")).status == 403
+    assert web("GET", "/get?key=conf/a", Cookie=cookie).body == b"x"
