@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from fileserver.config.addresses import ALL_INTERFACES, Address, ip_of
+from fileserver.model.charsets import with_charset
 from fileserver.model.files import Attributes, Name
 from fileserver.model.names import path_of
 from fileserver.model.s3.signing import ALGORITHM, UNSIGNED_PAYLOAD, canonical_query, sign, signing_key, string_to_sign
@@ -60,7 +61,7 @@ def link_to(
     """Return the URL with which anybody can read a file as this user, from ``now`` on for some seconds."""
     timestamp = f"{datetime.fromtimestamp(now, UTC):%Y%m%dT%H%M%SZ}"
     scope = f"{timestamp[:8]}/us-east-1/s3/aws4_request"
-    path, parameters = _location(path_of(name), dict(attributes))
+    path, parameters = location_of(name, attributes)
     parameters |= {
         "X-Amz-Algorithm": ALGORITHM,
         "X-Amz-Credential": f"{user.decode('latin-1')}/{scope}",
@@ -74,15 +75,17 @@ def link_to(
     return f"{endpoint}{path}?{query}&X-Amz-Signature={signature}"
 
 
-def _location(path: bytes, attributes: dict[str, str]) -> tuple[str, dict[str, str]]:
+def location_of(name: Name, attributes: Attributes) -> tuple[str, dict[str, str]]:
     """Return the path and the parameters of a URL at which a browser shows a file, or saves it under its name."""
+    path, stored = path_of(name), dict(attributes)
     parts, parameters = path.split(b"/"), {}
-    media_type, encoding = guess_type("/" + quote(parts[-1]))
-    if media_type and not encoding and "content-type" not in attributes:
-        parameters["response-content-type"] = media_type + "; charset=utf-8" * media_type.startswith("text/")
+    guessed_type, encoding = guess_type("/" + quote(parts[-1]))
+    media_type = with_charset(stored.get("content-type", guessed_type if guessed_type and not encoding else ""))
+    if media_type != stored.get("content-type", "") and media_type.isascii():
+        parameters["response-content-type"] = media_type
     if len(parts) > 1 and parts[0] != b"minio" and {b"", b".", b".."}.isdisjoint(parts):  # /minio/ has the probes.
         return "/" + quote(path), parameters
-    if "content-disposition" not in attributes:
+    if "content-disposition" not in stored:
         saved_as = parts[-1][-_FILE_NAME_BYTES_MAX:].decode(errors="ignore")
         parameters["response-content-disposition"] = f"inline; filename*=UTF-8''{quote(saved_as)}"
     return "/", parameters | {PATH_PARAMETER: path.decode("latin-1")}

@@ -67,3 +67,8 @@ def test_a_file_without_a_type_gets_that_of_its_name() -> None:
 def test_paths_that_a_url_would_lose_are_in_the_query(name: bytes) -> None:
     assert link(name) == ("/", {"file": name.decode(), "response-content-disposition": "inline; filename*=UTF-8''x"})
     assert link(name, (("content-disposition", "attachment"),)) == ("/", {"file": name.decode()})
+
+
+def test_text_is_utf_8_unless_its_type_says_otherwise() -> None:
+    assert link(b"b/a.txt", (("content-type", "text/csv"),))[1] == {"response-content-type": "text/csv; charset=utf-8"}
+    assert link(b"b/a.txt", (("content-type", "text/csv; Charset=latin1"),))[1] == {}
