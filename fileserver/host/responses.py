@@ -12,6 +12,8 @@ from typing import Final
 import attrs
 
 WITHOUT_BODY: Final = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+SANDBOX: Final = "sandbox; default-src 'none'"
+"""Gives a document an origin of its own, and lets it neither run nor load anything."""
 _STATUS_LINES: Final = {each.value: f"HTTP/1.1 {each.value} {each.phrase}" for each in HTTPStatus}
 
 
@@ -23,6 +25,8 @@ class Response:
     headers: dict[str, str] = attrs.field(factory=dict)
     body: bytes | AsyncGenerator[bytes, None] = b""
     """A generator is sent in chunks unless there is a ``Content-Length``. If it fails, the connection is cut."""
+    policy: str = SANDBOX
+    """The ``Content-Security-Policy``. Any response may contain stored text, so the default is the strictest one."""
 
 
 @lru_cache(maxsize=1024)
@@ -40,7 +44,10 @@ def head_of(response: Response, more: list[str]) -> bytes:
     """Return the status line and the headers. Raises ValueError if one of these would break out of its line."""
     lines = [_STATUS_LINES[response.status], f"Date: {http_date(int(time()))}"]
     lines += map(": ".join, response.headers.items())
-    lines += more
+    # A 304 updates a cached response, which may have another type, so it must never lift that response's sandbox.
+    if response.policy == SANDBOX or response.status != HTTPStatus.NOT_MODIFIED:
+        lines += (f"content-security-policy: {response.policy}",)
+    lines += ("x-content-type-options: nosniff", *more)
     if isinstance(response.body, bytes) and response.status not in WITHOUT_BODY and not length_of(response):
         lines.append(f"Content-Length: {len(response.body)}")
     head = ("\r\n".join(lines) + "\r\n\r\n").encode("latin-1")

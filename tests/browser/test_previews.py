@@ -113,3 +113,38 @@ def test_details_and_sharing(visit: Visit, cluster: Cluster, client: Client) -> 
     assert "X-Amz-Expires=3600&" in url
     page.goto(url)
     expect(page.get_by_text("shared")).to_be_visible()
+
+
+@pytest.mark.parametrize("in_history", [False, True])
+def test_a_picture_in_its_own_tab_runs_and_loads_nothing(visit: Visit, client: Client, in_history: bool) -> None:
+    page = visit()
+    origin = page.evaluate("origin")
+    client.write("pictures/other", "x")
+    client.write(
+        "pictures/a.svg",
+        f"""<svg xmlns="http://www.w3.org/2000/svg" width="120" height="80"><rect width="60" height="80"
+        style="fill: red"/><image href="{origin}/delete?key=pictures/other" width="1" height="1"/>
+        <script>window.hasRun = true</script></svg>""",
+    )
+    page.evaluate("location.hash = '#/file/pictures/a.svg'")
+    if in_history:
+        page.get_by_text("History", exact=True).click()
+    picture = page.locator(".versions figure img" if in_history else "figure img")
+    expect(picture).to_have_js_property("naturalWidth", 120)
+    colour = """image => {
+      const context = new OffscreenCanvas(120, 80).getContext("2d");
+      context.drawImage(image, 0, 0);
+      return [...context.getImageData(30, 40, 1, 1).data];
+    }"""
+    assert picture.evaluate(colour) == [255, 0, 0, 255]
+    tab = page.context.new_page()
+    tab.goto(picture.evaluate("image => image.src"))
+    assert tab.evaluate("[origin, window.hasRun]") == ["null", None]
+    assert client.exists("pictures/other")
+
+
+def test_a_photo_is_shown_with_its_size(visit: Visit, client: Client) -> None:
+    page = visit()
+    client.write("pictures/photo", page.screenshot(clip={"x": 0, "y": 0, "width": 40, "height": 30}))
+    page.evaluate("location.hash = '#/file/pictures/photo'")
+    expect(page.get_by_text("40 \N{MULTIPLICATION SIGN} 30 pixels")).to_be_visible()

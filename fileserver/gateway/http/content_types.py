@@ -6,16 +6,13 @@ import codecs
 import re
 from typing import Final
 
+from fileserver.host.responses import SANDBOX
+from fileserver.model.charsets import with_charset
 from fileserver.model.files import Attributes
 
 BEGINNING_BYTES: Final = 512
 """How much of a content its type depends on."""
 TEXT: Final = "text/plain; charset=utf-8"
-HEADERS: Final = {
-    "X-Content-Type-Options": "nosniff",
-    "Content-Security-Policy": "sandbox; default-src 'none'",
-}
-"""Keep browsers from running a content in any case."""
 _IMAGES: Final = (
     (re.compile(rb"\x89PNG\r\n\x1a\n"), "image/png"),
     (re.compile(rb"\xff\xd8\xff"), "image/jpeg"),
@@ -36,10 +33,8 @@ _DEFAULTS: Final = ("application/x-www-form-urlencoded", "application/octet-stre
 _is_active: Final = re.compile(r"html|[/+]xml$|xsl|script|/css$|wasm|flash|^multipart/|/unknown$").search
 """Whether a browser would run such content, or the web page could load it as a script or style."""
 DOWNLOADED: Final = ("application/pdf", "audio/", "video/")
-"""Browsers would open these in a viewer, which `HEADERS` blocks."""
-_VIEWER_HEADERS: Final = HEADERS | {
-    "Content-Security-Policy": "default-src 'none'; media-src 'self'; object-src 'self'"
-}
+"""Browsers would open these in a viewer, which `SANDBOX` blocks."""
+_VIEWER_POLICY: Final = "default-src 'none'; media-src 'self'; object-src 'self'"
 """Without a sandbox, in which Chromium's player can't load its content. Scripts are still forbidden."""
 
 
@@ -49,10 +44,10 @@ def _essence(media_type: str) -> str | None:
     return None if match is None or match[1].lower() in _DEFAULTS else match[1].lower()
 
 
-def protection_for(media_type: str) -> dict[str, str]:
-    """Return the headers that let a browser show content of any type, but not run it."""
+def policy_for(media_type: str) -> str:
+    """Return the `Response.policy` that lets a browser show content of any type, but not run it."""
     essence = _essence(media_type) or ""
-    return _VIEWER_HEADERS if essence.startswith(DOWNLOADED) and not _is_active(essence) else HEADERS
+    return _VIEWER_POLICY if essence.startswith(DOWNLOADED) and not _is_active(essence) else SANDBOX
 
 
 def attributes_for(media_type: str | None) -> Attributes:
@@ -66,8 +61,8 @@ def type_of(beginning: bytes, attributes: Attributes = ()) -> str:
     essence = stored and _essence(stored)
     if not essence or _is_active(essence):
         return _guess(beginning)
-    # Without a charset, browsers would garble UTF-8.
-    return TEXT if stored == "text/plain" and _guess(beginning) == TEXT else stored
+    may_be_garbled = stored == "text/plain" or (essence.startswith("text/") and not beginning.isascii())
+    return with_charset(stored) if may_be_garbled and _guess(beginning) == TEXT else stored
 
 
 def _guess(beginning: bytes) -> str:

@@ -27,7 +27,7 @@ def json_response(content: object, caching: str, media_type: str = "application/
 
 def headers_of(version: int, expires_in: int = 0, modified_us: int = 0) -> dict[str, str]:
     """Return the headers that describe a file."""
-    headers = {"ETag": f'"{version}"', "Cache-Control": "no-cache", "Accept-Ranges": "bytes", **content_types.HEADERS}
+    headers = {"ETag": f'"{version}"', "Cache-Control": "no-cache", "Accept-Ranges": "bytes"}
     if modified_us:
         headers["Last-Modified"] = http_date(modified_us // MICROSECONDS)
     if expires_in:

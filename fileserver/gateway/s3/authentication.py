@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
 import attrs
 
@@ -88,8 +89,9 @@ class Authenticator:
         return sender
 
     async def _without_signature(self, request: Request) -> Sender:
-        if not request.has_arrived:
-            await self._look_up(ANYONE)  # How much the sender may send depends on whether there are users.
+        # How much the sender may send, and whether it may override headers, depends on whether there are users.
+        if not request.has_arrived or (request.raw_query and b"response-" in unquote_to_bytes(request.raw_query)):
+            await self._look_up(ANYONE)
         session = self._sessions.open(Identity(request.address, request.certified_user))
         return Sender(session, request.certified_user.decode("utf-8", "replace"))
 

@@ -36,6 +36,7 @@ _CODES: Final = {
     500: "InternalError",
     501: "NotImplemented",
     503: "ServiceUnavailable SlowDown",
+    505: "HttpVersionNotSupported",
 }
 STATUSES: Final = {code: status for status, codes in _CODES.items() for code in codes.split()}
 _CODE_OF_STATUS: Final[dict[int, str]] = {
@@ -45,6 +46,7 @@ _CODE_OF_STATUS: Final[dict[int, str]] = {
     431: "RequestHeaderSectionTooLarge",
     501: "NotImplemented",
     503: "SlowDown",
+    505: "HttpVersionNotSupported",
 }
 _CODE_OF_REASON: Final[dict[Reason | None, str]] = {
     Reason.OVER_QUOTA: "QuotaExceeded",

@@ -7,6 +7,7 @@ import { element, fill } from "../parts/elements.js";
 import { ago, size } from "../parts/format.js";
 import { imageType, mediaType, textOf } from "./kinds.js";
 import { mediaView, stopPlayers } from "./media.js";
+import { picture } from "./picture.js";
 
 const HEX_BYTES = 16 * 1024;
 const HEX_COLUMNS = 16;
@@ -15,7 +16,6 @@ export class Content {
   element = element("div", { class: "content" });
   #page;
   #path;
-  #image = null;
   /** The version whose PDF, audio or video is shown. */
   #playing = null;
 
@@ -50,11 +50,10 @@ export class Content {
     );
   }
 
-  /** Free what the browser keeps for an image or a player. */
+  /** Free what the browser keeps for a player. */
   close() {
     this.#playing = null;
     stopPlayers(this.element);
-    URL.revokeObjectURL(this.#image);
   }
 
   #draftNote() {
@@ -71,9 +70,8 @@ export class Content {
   }
 
   #imageView(type, bytes) {
-    this.#image = URL.createObjectURL(new Blob([bytes], { type }));
     const dimensions = element("figcaption", {});
-    const image = element("img", { src: this.#image, alt: this.#path });
+    const image = picture(type, bytes, this.#path);
     image.addEventListener("load", () => {
       dimensions.textContent = `${image.naturalWidth} × ${image.naturalHeight} pixels`;
     });

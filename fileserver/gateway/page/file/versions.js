@@ -8,6 +8,7 @@ import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { comparison } from "./comparison.js";
 import { imageType, textOf } from "./kinds.js";
+import { picture } from "./picture.js";
 
 /** A busy file can have hundreds of thousands of versions. */
 const SHOWN_AT_ONCE = 200;
@@ -28,7 +29,6 @@ export class Versions {
   #list = element("ol", { "aria-label": "Versions" });
   #detail = element("div", { class: "change" });
   #closed = new AbortController();
-  #images = [];
 
   constructor(page, path) {
     this.#page = page;
@@ -37,7 +37,6 @@ export class Versions {
 
   close() {
     this.#closed.abort();
-    this.#freeImages();
   }
 
   /** Load the versions, now that the file is as given. Null: there is no such file. */
@@ -127,7 +126,6 @@ export class Versions {
     const isPresent = this.#file?.version === version;
     const canRestore = after !== null && !after.gone && !isPresent;
     const when = change.atMs === null ? "Written before the history begins" : exactTime(change.atMs);
-    this.#freeImages();
     fill(
       this.#detail,
       element(
@@ -161,7 +159,7 @@ export class Versions {
       return element("p", { class: "hint" }, `Too large to show: ${size(after.size)}`);
     const image = imageType(this.#path, after.bytes);
     const text = textOf(after.bytes);
-    if (image !== null) return element("figure", {}, this.#image(image, after.bytes));
+    if (image !== null) return element("figure", {}, picture(image, after.bytes, shownPath(this.#path)));
     if (text === null) return element("p", { class: "hint" }, `Binary data, ${size(after.bytes.length)}`);
     const old = before === null || before.gone || before.bytes.length < before.size ? null : textOf(before.bytes);
     return comparison(
@@ -170,16 +168,6 @@ export class Versions {
       old === null ? "Nothing before, or no longer kept" : `Before: version ${previous.version}`,
       `After: version ${change.version}`,
     );
-  }
-
-  #image(type, bytes) {
-    const url = URL.createObjectURL(new Blob([bytes], { type }));
-    this.#images.push(url);
-    return element("img", { src: url, alt: shownPath(this.#path) });
-  }
-
-  #freeImages() {
-    for (const url of this.#images.splice(0)) URL.revokeObjectURL(url);
   }
 
   async #restore(change, content) {

@@ -28,7 +28,9 @@ async function save(servers, target, name) {
   const link = element("a", { href: servers.url(target), download: name });
   // Browsers only save links to the page's own server.
   if (link.origin !== location.origin) {
-    link.href = URL.createObjectURL((await servers.request(target, { as: "blob" })).body);
+    const { body } = await servers.request(target, { as: "blob" });
+    // The URL has the page's origin, so it gets a type that browsers only save, and never show.
+    link.href = URL.createObjectURL(new Blob([body], { type: "application/octet-stream" }));
     setTimeout(() => URL.revokeObjectURL(link.href), KEEP_BLOB_MS);
   }
   link.click();

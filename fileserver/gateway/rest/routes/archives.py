@@ -12,7 +12,6 @@ from typing import Final
 from urllib.parse import quote
 
 from fileserver.client.session import Download
-from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, parameters
 from fileserver.gateway.rest.zip_writer import Entry, ZipWriter
@@ -49,7 +48,6 @@ async def zip_response(request: Request, session: RequestSession) -> Response:
         "Content-Disposition": f"attachment; filename=\"{title}.zip\"; filename*=UTF-8''{title}.zip",
         "Cache-Control": "no-store",
         "Content-Type": "application/zip",
-        **content_types.HEADERS,
     }
     return Response(HTTPStatus.OK, headers, _archive(dump, first, files, prefix.path.rfind(b"/") + 1))
 

@@ -18,7 +18,7 @@ from fileserver.model.commands import Cas, Write
 from fileserver.model.errors import Reason
 from fileserver.model.queries import Read
 
-_HEADERS: Final = {"Cache-Control": "no-store", "Content-Type": content_types.TEXT, **content_types.HEADERS}
+_HEADERS: Final = {"Cache-Control": "no-store", "Content-Type": content_types.TEXT}
 
 
 def _key(given: Mapping[str, bytes]) -> bytes:

@@ -43,7 +43,7 @@ async def read(request: Request, session: RequestSession) -> Response:
     if "preview" in given:
         # Whatever the content is, only the browser's viewer for PDFs gets it.
         response.headers.pop("Content-Disposition", None)
-        response.headers |= {"Content-Type": _PDF, **content_types.protection_for(_PDF)}
+        response.headers["Content-Type"], response.policy = _PDF, content_types.policy_for(_PDF)
     return response
 
 

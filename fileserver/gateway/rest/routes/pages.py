@@ -24,6 +24,7 @@ from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.sessions import STATUS_SECONDS, Identity, RequestSession, Sessions, ask_status
+from fileserver.host.responses import SANDBOX
 
 _FOLDER: Final = Path(__file__).parents[2] / "page"
 _TYPES: Final = {
@@ -33,7 +34,8 @@ _TYPES: Final = {
     "svg": "image/svg+xml",
 }
 _CONTENT_SECURITY_POLICY: Final = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "
+    # No blob: URLs, because they have the page's origin.
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
     # All servers of the cluster, also those that join while the page is open.
     "connect-src http: https:; media-src http: https:; frame-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
@@ -57,13 +59,12 @@ class Page:
         """Answer ``GET /``."""
         headers = {
             "Content-Type": _TYPES["html"],
-            "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
             "Cross-Origin-Opener-Policy": "same-origin",
             "Referrer-Policy": "no-referrer",
             "Cache-Control": "no-cache",
             "Link": self._links,
         }
-        return Response(HTTPStatus.OK, headers, self._start)
+        return Response(HTTPStatus.OK, headers, self._start, _CONTENT_SECURITY_POLICY)
 
     async def file(self, request: Request, _session: RequestSession) -> Response:
         """Answer ``GET /page/...``."""
@@ -72,9 +73,9 @@ class Page:
         headers = {
             "Content-Type": _TYPES[path.rpartition(".")[2]],
             "Cache-Control": "public, max-age=31536000, immutable",
-            "X-Content-Type-Options": "nosniff",
         }
-        return Response(HTTPStatus.OK, headers, self._files[path])
+        policy = f"{SANDBOX}; style-src 'unsafe-inline'"  # The icon contains its colours.
+        return Response(HTTPStatus.OK, headers, self._files[path], policy)
 
 
 @attrs.define(eq=False)

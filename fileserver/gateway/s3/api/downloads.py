@@ -15,6 +15,7 @@ from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, number
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.signatures import is_signed
 from fileserver.host.problems import Problem
 from fileserver.host.responses import http_date
 from fileserver.model.answers import Excerpt
@@ -23,10 +24,12 @@ from fileserver.model.files import MICROSECONDS, File
 from fileserver.model.keeping.kept import Version
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.queries import ListFiles, ReadRange
+from fileserver.model.s3.links import location_of
 from fileserver.model.users import LIST
 
 _BEGINNING_BYTES: Final = 512 * 1024
 """How much is read on the connections that requests share."""
+_OVERRIDES: Final = {f"response-{key}": name for key, name in metadata.CONTENT_HEADERS.items()}
 _CACHE_HEADERS: Final = ("ETag", "Last-Modified", "Cache-Control", "Expires", versions.ID_HEADER)
 
 
@@ -77,6 +80,7 @@ async def _get(call: S3Call) -> Response:
     excerpt, version = await _read_beginning(call, start, length)
     file = excerpt.file if version is None else version.file
     headers = _headers(call, file)
+    policy = content_types.policy_for(headers["Content-Type"])
     if version is not None:
         headers |= await versions.version_headers(call, version)
     if (conditions := Conditions.of(request.headers, is_read=True)) is not None:
@@ -85,7 +89,7 @@ async def _get(call: S3Call) -> Response:
         if header := conditions.changed(file, tag):
             raise failed(header)
         if conditions.known(file, tag):
-            return Response(304, {name: headers[name] for name in _CACHE_HEADERS if name in headers})
+            return Response(304, {name: headers[name] for name in _CACHE_HEADERS if name in headers}, policy=policy)
     part = _numbered_part(call, file, headers) if "partNumber" in call.query else _range(call, file, headers)
     first, size = part or (0, file.size)
     headers["Content-Length"] = str(size)
@@ -93,7 +97,7 @@ async def _get(call: S3Call) -> Response:
         headers["Content-Range"] = f"bytes {first}-{first + size - 1}/{file.size}"
     if request.headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
         headers |= _checksum_headers(call, file, size)
-    response = Response(206 if "Content-Range" in headers else 200, headers)
+    response = Response(206 if "Content-Range" in headers else 200, headers, policy=policy)
     if request.method == "GET":
         beginning = bytes_of(excerpt.content)[:size] if first == start else b""
         rest = ReadRange(target.name, first + len(beginning), size - len(beginning), file.version)
@@ -113,11 +117,21 @@ def _headers(call: S3Call, file: File) -> dict[str, str]:
     headers["ETag"] = metadata.etag_of(file)
     headers["Last-Modified"] = http_date(file.modified_us // MICROSECONDS)
     headers["Accept-Ranges"] = "bytes"
-    if call.query:
-        for key, name in metadata.CONTENT_HEADERS.items():
-            if (text := call.query.get(f"response-{key}")) is not None:
-                headers[name] = metadata.header_value(text)
-    return headers | content_types.protection_for(headers["Content-Type"])
+    return headers | _overrides(call, file) if call.query else headers
+
+
+def _overrides(call: S3Call, file: File) -> dict[str, str]:
+    """Return the headers that ``response-*`` parameters set. A stranger must not turn a picture into a program."""
+    asked = {each: call.query[each] for each in _OVERRIDES if each in call.query}
+    if asked and call.request.is_unauthenticated:
+        if not is_signed(call.request):
+            why = f"The parameter {min(asked)} needs a signature. Leave it out, or use a presigned URL."
+            raise S3Error("InvalidRequest", why)
+        # Everybody can sign as anyone, so only the values of a real share link count. Others aren't refused, because
+        # the file's type may have changed since the link was made.
+        _, of_link = location_of(call.target.name, file.attributes)
+        asked = dict(asked.items() & of_link.items())
+    return {_OVERRIDES[each]: metadata.header_value(text) for each, text in asked.items()}
 
 
 def _checksum_headers(call: S3Call, file: File, size: int) -> dict[str, str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import socket
 
+from fileserver.host import probes
 from tests.support.gateway import Web, alone, web_next_to
 
 
@@ -52,3 +53,17 @@ def test_a_server_that_is_down_has_no_status() -> None:
         with web_next_to(reserved.getsockname()[1]) as web:
             (server,) = web("GET", "/cluster").json["servers"]
     assert (server["status"], server["why"]) == (None, "it can't be reached")
+
+
+def test_everything_but_the_page_is_sandboxed(web: Web) -> None:
+    for target in {*web("GET", "/openapi.json").json["paths"], "/nothing"} - {"/", "/watch", *probes.PATHS}:
+        for method in ("GET", "OPTIONS", "BREW"):
+            headers = web(method, target).headers
+            assert headers["content-security-policy"] == "sandbox; default-src 'none'"
+            assert headers["x-content-type-options"] == "nosniff"
+
+
+def test_text_of_any_type_is_labelled_if_it_is_utf_8(web: Web, path: str) -> None:
+    for encoding, served in (("utf-8", "text/markdown; charset=utf-8"), ("latin-1", "text/markdown")):
+        web("PUT", path, "Grüße".encode(encoding), Content_Type="text/markdown")
+        assert web("GET", path).headers["content-type"] == served
