@@ -60,6 +60,7 @@ class _OpenFile:
     is_writable: bool
     drops: int
     """The node's count when the file was opened. Opening completes these drops."""
+    is_direct: bool = False
     error: OSError | None = None
     """Why writes that had been accepted were lost."""
 
@@ -94,6 +95,8 @@ class FileSystem:
         """When writes were last lost because the cluster didn't answer, on the clock of leases."""
         self._losses: Final[set[int]] = set()
         """The nodes that have lost writes, unless a ``close`` or ``fsync`` has reported that before the end began."""
+        self.can_map_direct_files = True
+        """Whether the kernel can map a file whose writes bypass its cache, which needs Linux 6.6."""
         self.was_empty = False
         """Whether the folder had no files at the start, which may be due to a typing error."""
 
@@ -309,7 +312,9 @@ class FileSystem:
             file.drops = 0
             await self.release(handle)
             raise
-        return Opened(handle, keeps_content, is_direct=is_writable and bool(flags & os.O_APPEND))
+        if is_writable and flags & os.O_APPEND:  # Mapping needs the permission to read.
+            file.is_direct = self.can_map_direct_files or flags & os.O_ACCMODE == os.O_WRONLY
+        return Opened(handle, keeps_content, file.is_direct)
 
     async def flush(self, handle: int, lock_owner: int) -> None:
         """Save a file because a descriptor is closed, and release that process's ``fcntl`` locks on it."""
@@ -372,7 +377,9 @@ class FileSystem:
 
     async def write(self, handle: int, offset: int, data: bytes, *, is_append: bool = False) -> None:
         """Write at an offset, or with ``is_append`` wherever the file ends."""
-        node = self._files[handle].node
+        file = self._files[handle]
+        node = file.node
+        node.has_pages |= not file.is_direct  # The kernel caches an append at an offset that it has only guessed.
         await (self._contents.append(node, data) if is_append else self._contents.write(node, offset, data))
 
     async def write_late(self, handle: int, offset: int, data: bytes, *, is_append: bool = False) -> None:
@@ -383,6 +390,8 @@ class FileSystem:
         except OSError as error:
             if file.error is None and not file.node.is_taken:
                 self._contents.report_loss(file.node, error)
+            if is_append:
+                self._nodes.doubt_content(file.node)
             raise
 
     # Directories

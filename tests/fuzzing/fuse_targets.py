@@ -5,6 +5,7 @@ The file system behind them only checks its arguments and counts what it hands o
 
 from __future__ import annotations
 
+import asyncio
 import os
 import struct
 from collections import Counter
@@ -99,6 +100,12 @@ def _result(call: Coroutine[Any, Any, Any]) -> Any:
     raise AssertionError("a request waits for something else than the file system")
 
 
+async def _write(served: Operations, request: Request) -> bytes:
+    reply = await served.handlers[Opcode.WRITE](request)
+    await served.appends.finish_all()
+    return reply
+
+
 def _run(data: bytes) -> Hashable:
     request, files = Request(data), _Files()
     served = Operations(files)
@@ -108,7 +115,8 @@ def _run(data: bytes) -> Hashable:
     if (handler := served.handlers.get(request.opcode)) is None:
         return None
     try:
-        reply = _result(handler(request))
+        # Holding back the head of an append needs an event loop.
+        reply = asyncio.run(_write(served, request)) if request.opcode == Opcode.WRITE else _result(handler(request))
     except (MalformedError, struct.error):
         assert not +files.lookups + +files.handles, "a malformed request has reached the file system"
         raise

@@ -116,6 +116,8 @@ class Dispatcher:
 
     async def _run(self, handler: Handler, request: Request) -> None:
         try:
+            if self._operations.appends.heads:
+                await self._operations.appends.precede(request.opcode, request.node, request.pid, request.body)
             if self._abandoned and request.opcode in _CLOSES:
                 # An abandoned call may still use the handle, or get a lock that closing has to release.
                 earlier = [each.task for each in self._abandoned.values() if each.request.node == request.node]

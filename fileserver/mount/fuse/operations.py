@@ -16,6 +16,7 @@ from stat import S_IFDIR, S_IFLNK, S_IMODE
 from typing import TYPE_CHECKING, Any, Final
 
 from fileserver.mount.fuse import wire
+from fileserver.mount.fuse.appends import CachedAppends
 from fileserver.mount.fuse.wire import MalformedError, Opcode, names_in
 from fileserver.mount.interface import FileLock, Process, StatChange
 
@@ -54,6 +55,7 @@ class Operations:
 
     def __init__(self, files: FileSystem) -> None:
         self._files: Final = files
+        self.appends: Final = CachedAppends(files)
         handlers: dict[Opcode, Handler] = {
             Opcode.LOOKUP: self._lookup,
             Opcode.GETATTR: self._stat,
@@ -202,8 +204,13 @@ class Operations:
             raise MalformedError(f"a write of {size} bytes has {len(data)}")
         if write_flags & wire.WRITE_FROM_CACHE:
             await self._files.write_late(handle, offset, data)
+        elif flags & os.O_APPEND and not write_flags & wire.WRITE_IS_DIRECT:
+            await self.appends.append(request.node, request.pid, handle, offset, data)
         else:
+            await self.appends.finish(request.node)
             await self._files.write(handle, offset, data, is_append=bool(flags & os.O_APPEND))
+            if flags & os.O_DSYNC and write_flags & wire.WRITE_IS_DIRECT:  # The kernel may send no FSYNC for these.
+                await self._files.fsync(handle)
         return wire.WRITE_OUT.pack(size)
 
     async def _write_if_mapped(self, request: Request) -> bytes:

@@ -23,6 +23,8 @@ from fileserver.mount.fuse.operations import Operations, Request
 from fileserver.mount.fuse.wire import Feature
 from fileserver.mount.options import Options
 
+FEATURES = sum(Feature)
+"""What a mount uses if the kernel offers it."""
 _LOCKS: Final = Feature.POSIX_LOCKS | Feature.FLOCK_LOCKS
 _REQUESTS_PER_TURN: Final = 16
 """After this many requests, the replies of the cluster and the timers get a turn."""
@@ -94,6 +96,7 @@ class Mount:
         """Take the last writes from the kernel."""
         # Reads are refused first, or a program could fetch a page again and change it after it has been collected.
         await dispatcher.restrict(operations.last_handlers)
+        await operations.appends.finish_all()
         await self._files.collect_mapped_writes()
         await dispatcher.restrict({})
 
@@ -106,7 +109,8 @@ class Mount:
         if offered & Feature.INIT_EXT:
             offered |= wire.FLAGS.unpack_from(request.body, wire.INIT_IN.size)[0] << 32
         # The past never changes, so its locks concern only this machine, and are left to the kernel.
-        features = offered & sum(each for each in Feature if self._options.at is None or each not in _LOCKS)
+        features = offered & (FEATURES if self._options.at is None else FEATURES & ~int(_LOCKS))
+        self._files.can_map_direct_files = bool(features & Feature.DIRECT_IO_ALLOW_MMAP)
         reply = wire.encode_init(read_ahead_bytes, features, mmap.PAGESIZE)
         device.write(wire.REPLY.pack(wire.REPLY.size + len(reply), 0, request.number) + reply)
         os.set_blocking(device.fileno(), False)

@@ -79,6 +79,8 @@ SET_MODE, SET_UID, SET_GID, SET_SIZE, SET_ATIME, SET_MTIME, SET_HANDLE, SET_ATIM
     1 << bit for bit in range(9)
 )
 WRITE_FROM_CACHE: Final = 1
+WRITE_IS_DIRECT: Final = 2
+"""``FUSE_WRITE_LOCKOWNER``, which the kernel sets for the writes that bypass its cache."""
 LOCK_IS_FLOCK: Final = 1
 RENAME_NOREPLACE: Final = 1
 _OPEN_DIRECT_IO: Final = 1

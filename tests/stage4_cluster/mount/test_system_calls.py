@@ -11,15 +11,17 @@ import re
 import stat
 import subprocess
 import sys
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 
 from fileserver.client import Client
-from tests.support.clusters import noise
-from tests.support.mounts import Mounted, error_of, until
+from tests.support.clusters import noise, program_environment
+from tests.support.mounts import MakeMount, Mounted, error_of, until
 from tests.support.processes import Process
 
 libc = ctypes.CDLL(None, use_errno=True)
@@ -122,6 +124,92 @@ def test_the_largest_append_is_not_cut_wherever_its_buffer_begins(a: Path, b: Pa
     content = (a / "log").read_bytes()
     records = sorted(content[start : start + size] for start in range(3, len(content), size))
     assert records == [b"a" * size] * 4 + [b"b" * size] * 4
+
+
+@contextmanager
+def switched_to_appending(path: Path) -> Iterator[BinaryIO]:
+    with path.open("r+b", buffering=0) as file:
+        fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
+        yield file
+
+
+@pytest.mark.parametrize("size", [2, 3000, 128 * 1024])
+def test_an_append_switched_on_after_opening_is_one_change(a: Path, client: Client, folder: str, size: int) -> None:
+    client.write(f"{folder}log", start := bytes(mmap.PAGESIZE - 1))
+    client.keep(folder)
+    with switched_to_appending(a / "log") as file:
+        file.write(record := noise(1, size))
+        assert client.read(f"{folder}log").content == start + record
+    assert [each.size_bytes for each in client.versions(f"{folder}log")] == [len(start) + size, len(start)]
+
+
+@pytest.mark.parametrize("witness", ["close", "stat", "read", "another process", "pause", "long write"])
+def test_an_append_that_ends_with_a_page_arrives(a: Path, client: Client, folder: str, witness: str) -> None:
+    client.write(f"{folder}log", start := bytes(mmap.PAGESIZE - 3))
+    expected = start + b"end"
+    with switched_to_appending(a / "log") as file:
+        file.write(b"end")
+        match witness:
+            case "close":
+                file.close()
+            case "stat":
+                assert os.fstat(file.fileno()).st_size == len(expected)
+            case "read":
+                assert os.pread(file.fileno(), 3, len(start)) == b"end"
+            case "another process":
+                assert subprocess.check_output(["cat", a / "log"]) == expected
+            case "pause":
+                until(lambda: client.read(f"{folder}log").content != start)
+            case "long write":
+                expected += b"x" * file.write(b"x" * (2 << 20))
+        assert client.read(f"{folder}log").content == expected
+
+
+def test_an_append_is_not_left_in_the_cache_at_a_guessed_offset(a: Path, client: Client, folder: str) -> None:
+    theirs, ours = b"t" * mmap.PAGESIZE, b"o" * mmap.PAGESIZE
+    client.write(f"{folder}log", b"")
+    with switched_to_appending(a / "log") as file:
+        client.append(f"{folder}log", theirs)
+        file.write(ours)
+    assert (a / "log").read_bytes() == theirs + ours
+
+
+def test_a_vectored_append_of_100_parts_is_one_change(a: Path, client: Client, folder: str) -> None:
+    client.write(f"{folder}log", b"")
+    client.keep(folder)
+    pages = memoryview(mmap.mmap(-1, 128 * 1024 + mmap.PAGESIZE))[mmap.PAGESIZE - 1 :]  # Each part crosses a page.
+    with (a / "log").open("ab") as file:
+        os.writev(file.fileno(), [pages[:2]] * 99 + [pages[: 128 * 1024 - 2 * 99]])
+    assert [each.size_bytes for each in client.versions(f"{folder}log")] == [128 * 1024, 0]
+
+
+def test_rwf_append_works_across_machines_on_a_file_opened_for_appending(a: Path, b: Path) -> None:
+    with (a / "log").open("ab") as here, (b / "log").open("ab") as there:
+        os.pwritev(here.fileno(), [b"here "], 0, os.RWF_APPEND)
+        os.pwritev(there.fileno(), [b"there"], 0, os.RWF_APPEND)
+    assert (a / "log").read_bytes() == b"here there"
+
+
+@pytest.mark.parametrize("flags", [os.O_SYNC, os.O_DSYNC | os.O_DIRECT, os.O_DSYNC | os.O_APPEND])
+def test_a_synchronous_write_is_saved_when_it_returns(a: Path, client: Client, folder: str, flags: int) -> None:
+    with open(os.open(a / "file", os.O_WRONLY | os.O_CREAT | flags), "wb", buffering=0) as file:
+        fcntl.fcntl(file, fcntl.F_SETFL, flags & ~os.O_APPEND)
+        file.write(b"durable")
+        assert client.read(f"{folder}file").content == b"durable"
+
+
+@pytest.mark.usefixtures("new_processes")
+def test_an_appended_file_can_be_mapped_before_linux_6_6(make_mount: MakeMount, folder: str, tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(
+        "from fileserver.mount.fuse import serving\nserving.FEATURES -= serving.Feature.DIRECT_IO_ALLOW_MMAP"
+    )
+    paths = os.pathsep.join([str(tmp_path), *sys.path])
+    mount = make_mount(folder, env=program_environment() | {"PYTHONPATH": paths}).ready()
+    with (mount.path / "log").open("a+b", buffering=0) as file:
+        file.write(b"record")
+        with mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as mapped:
+            assert mapped[:] == b"record"
+    assert mount.errors() == ""
 
 
 def test_part_of_a_page_is_written_without_permission_to_read(a: Path, b: Path) -> None:
