@@ -285,6 +285,12 @@ class Node:
             return self.options.supported_version.number
         return self._transport.supported_version(server_id)
 
+    @property
+    def members_index(self) -> int:
+        """The log index that identifies the present members on all servers; 0 if the members never changed."""
+        index = self.raft.configuration_index  # Raft doesn't know the index of an entry that a snapshot has replaced.
+        return index if index > self.replica.applied_index else self.replica.members_index
+
     def change_members(self, target: Configuration) -> str | None:
         """Begin to change the members; return why that isn't possible now, if so. Only the leader can do it."""
         why = self.raft.why_no_change(target) or self.disk_space.why_attachments_would_be_lost(target.voters)
@@ -489,7 +495,7 @@ class Node:
         if ready.peers is not None:
             known = self.raft.configuration.addresses
             addresses = {server: known.get(server, "") for server in sorted(ready.peers)}
-            self._transport.set_peers(addresses, self.raft.configuration_index)
+            self._transport.set_peers(addresses, self.members_index)
         if ready.messages:
             self._send(ready.messages)
         for chunk in ready.chunks_to_send:

@@ -170,6 +170,11 @@ class Replica:
         self.cluster_id = 0
         self.members: Configuration | None = None
         """The members of the cluster; None if they never changed."""
+        self.members_index = 0
+        """The entry that last changed the members, or a later upgrade; 0 if they never changed.
+
+        Snapshots before release 0.5.0 lack this index, so their own has to do. The upgrade makes all replicas agree.
+        """
 
     def apply(self, index: int, entry: bytes) -> Outcome:
         """Apply the committed entry at ``index``, the next one.
@@ -185,6 +190,7 @@ class Replica:
         outcome: Outcome = None
         if entry.startswith(CONFIGURATION_KIND):
             outcome = self._change_members(entry)
+            self.members_index = index
         elif entry:
             kind, stamp_us, session, sequence, acknowledged, payload = entries.decode(entry)
             if stamp_us > self.clock_us:
@@ -205,6 +211,7 @@ class Replica:
                     outcome = self._open_session(index, session, sequence, replaced=self.session_number(session))
                 elif kind == EntryKind.UPGRADE:
                     self.upgrade(entries.version_of(entry))
+                    self.members_index = 0 if self.members is None else index
         self.applied_index = index
         return outcome
 
@@ -241,6 +248,7 @@ class Replica:
             self.machine.end_session(session)
         self.sessions.clear()
         self.applied_index, self.members, self.cluster_id = index, members, cluster_id
+        self.members_index = index
 
     def session_of(self, server_id: int) -> Session | None:
         """Return the open session of a server."""
@@ -304,6 +312,7 @@ class Replica:
                 self.cluster_id,
                 0 if self.members is None else self.members.encode(),
                 *(() if self.version == FIRST_VERSION else self.version),
+                *(() if self.version == FIRST_VERSION or self.members is None else (self.members_index,)),
             ]
         )
         return _chunks(head, self.machine.snapshot())
@@ -325,7 +334,10 @@ def _chunks(head: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
 
 
 _HEAD_PARTS = 6
-"""How many parts the head has in cluster version 1. Later ones add the version and its release, and maybe more."""
+"""How many parts the head has in cluster version 1.
+
+Later ones add the version, its release and the members' index. Every release ignores the parts that it doesn't know.
+"""
 _HEAD_DEPTH = 5
 """How deep the head is nested: the head, its sessions, a session, its results, a result."""
 
@@ -347,6 +359,7 @@ class _Head(NamedTuple):
     history: int
     cluster_id: int
     members: Configuration | None
+    members_index: int
     version: ClusterVersion
 
 
@@ -379,6 +392,7 @@ class ReplicaRestore:
         version = ClusterVersion(*parts[_HEAD_PARTS : _HEAD_PARTS + 2]) if parts[_HEAD_PARTS:] else FIRST_VERSION
         _require_numbers(version.number)
         require_supported(version, self._replica.supported_version)
+        later_parts = parts[_HEAD_PARTS + 2 :]
         # Earlier versions didn't write the last one, two or three.
         parts = [*parts[:_HEAD_PARTS], *[0] * min(3, _HEAD_PARTS - len(parts))]
         applied_index, clock_us, packed_sessions, history, cluster_id, packed_members = parts
@@ -389,7 +403,9 @@ class ReplicaRestore:
             results = {number: self._replica.machine.unpack_results(data) for number, data in packed}
             sessions[session] = Session(session, server_id, nonce, sequence, results)
         members = Configuration.decode(packed_members) if packed_members else None
-        return _Head(applied_index, clock_us, sessions, history, cluster_id, members, version)
+        members_index = 0 if members is None else next(iter(later_parts), applied_index)
+        _require_numbers(members_index)
+        return _Head(applied_index, clock_us, sessions, history, cluster_id, members, members_index, version)
 
     def finish(self) -> None:
         """Switch to the new state.
@@ -408,4 +424,5 @@ class ReplicaRestore:
         replica.history = head.history
         replica.cluster_id = head.cluster_id
         replica.members = head.members
+        replica.members_index = head.members_index
         replica.upgrade(head.version)

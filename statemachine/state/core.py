@@ -191,7 +191,10 @@ class Core(ABC):
 
     @property
     def configuration_index(self) -> int:
-        """The index of the entry with the present configuration; 0 if the members never changed."""
+        """The index of the entry with the present configuration; 0 if the members never changed.
+
+        If the configuration came from a snapshot, this is only some index up to the snapshot's, and servers differ.
+        """
         return self._configurations[-1][0]
 
     @property

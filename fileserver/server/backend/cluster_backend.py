@@ -258,8 +258,8 @@ class ClusterBackend:
 
     def _change_members(self, request: ChangeMembers) -> Error | None:
         raft = self._node.raft
-        if request.members_index != raft.configuration_index:
-            return WrongVersion(raft.configuration_index)
+        if request.members_index != self._node.members_index:
+            return WrongVersion(self._node.members_index)
         try:
             target = parse_document(json.loads(request.document))
         except (ConfigError, ValueError, RecursionError) as error:

@@ -64,7 +64,7 @@ def status_of(
         **usage,
         "space": _space_of(store, node),
         "content": _content_of(blobs),
-        "members_index": raft.configuration_index,
+        "members_index": node.members_index,
         "servers": servers,
         "s3_url": _s3_url(config, servers, raft.server_id if config.forward else raft.leader_id),
     }

@@ -49,7 +49,7 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
             node.removed.set()
         if present == node.replica.members and present is not recorded:
             recorded = present
-            members = Members(present, node.raft.configuration_index)
+            members = Members(present, node.members_index)
             await trio.to_thread.run_sync(members_file.write, directory, members)
         if present is not compared and node.raft.leader_id is not None:
             compared = present
@@ -66,7 +66,7 @@ def _was_removed_before(node: Node, transport: Transport) -> bool:
     Its log may end with the members that don't include it. They refuse it, but know no later change as a proof.
     """
     raft = node.raft
-    is_named = raft.configuration_index == 0 or node.options.server_id in raft.configuration.members
+    is_named = node.members_index == 0 or node.options.server_id in raft.configuration.members
     return not is_named and raft.configuration.is_quorum(transport.not_member_for)
 
 

@@ -435,3 +435,23 @@ def test_a_higher_cluster_version_than_the_supported_one_names_the_release() -> 
     with pytest.raises(ReleaseTooOld, match=r"upgrade it to release 0\.3\.0"):
         older.replica.begin_restore().feed(next(newer.replica.snapshot()))
     assert older.replica.applied_index == 0
+
+
+def test_a_snapshot_says_when_the_members_changed() -> None:
+    log = Log(Replica(ListMachine(), 2))
+    log.apply(encode_upgrade(ClusterVersion(2, "two")))
+    assert copied(log.replica).members_index == 0
+    log.apply(Configuration({1, 2}).encode())
+    log.apply(b"")
+    assert copied(log.replica).members_index == 2
+
+
+def test_an_upgrade_ends_the_doubt_about_the_members_of_an_older_snapshot() -> None:
+    log = Log(Replica(ListMachine(), 2))
+    log.apply(Configuration({1, 2}).encode())
+    log.apply(b"")
+    logs = log, Log(copied(log.replica))
+    assert [each.replica.members_index for each in logs] == [1, 2]
+    for each in logs:
+        each.apply(encode_upgrade(ClusterVersion(2, "two")))
+    assert [each.replica.members_index for each in logs] == [3, 3]

@@ -47,7 +47,7 @@ def members(context: click.Context, as_json: bool) -> None:
     if context.invoked_subcommand is not None:
         return
     with connected(context) as client:
-        servers = _ask_leader(context, client)
+        servers = servers_of(_leaders_status(context, client))
         if as_json:
             for server in servers.values():
                 print_json(**server)
@@ -58,15 +58,15 @@ def members(context: click.Context, as_json: bool) -> None:
         print(_survives(_wanted(servers)))
 
 
-def _ask_leader(context: click.Context, client: Client) -> Servers:
-    """Return the servers as the leader knows them, or as any server does if the leader doesn't answer."""
+def _leaders_status(context: click.Context, client: Client) -> dict[str, Any]:
+    """Return the status of the leader, or of any server if the leader doesn't answer."""
     status = client.status()
     found = servers_of(status)
     if status["leader"] in found and status["leader"] != status["id"]:
         leader = Address.parse(found[status["leader"]]["client"])
         if first_run.accepts(leader):
-            return servers_of(status_of(context, [leader]) or status)
-    return found
+            return status_of(context, [leader]) or status
+    return status
 
 
 def servers_of(status: Mapping[str, Any]) -> Servers:
@@ -192,7 +192,7 @@ def _change(context: click.Context, edit: Edit) -> None:
     """Change the members, say what that means, and wait until it is done or new servers have to be started."""
     administrator(context)
     with connected(context) as client:
-        status = client.status()
+        status = _leaders_status(context, client)  # A follower may be behind, or run an older release.
         servers = servers_of(status)
         configs = {server_id: _config_of(server) for server_id, server in servers.items()}
         voters = {server_id: configs[server_id] for server_id in _wanted(servers)}
