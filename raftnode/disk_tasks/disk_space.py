@@ -120,12 +120,25 @@ class DiskSpace:
 
     def why_attachments_would_be_lost(self, remaining: Set[int]) -> str | None:
         """Return why the cluster can't do with only these voters yet, if so."""
-        incomplete = {server for server, flags in self._flags_of.items() if Flag.INCOMPLETE in flags}
-        if self.is_incomplete:
-            incomplete.add(self._raft.server_id)
-        if remaining - incomplete or self._raft.configuration.voters <= incomplete:
+        raft = self._raft
+        voters = raft.configuration.voters
+        flags_of = self._flags_of | {raft.server_id: Flag(self.own_flags())}
+        incomplete = {server for server, flags in flags_of.items() if Flag.INCOMPLETE in flags}
+        # A silent server may be dead. A new one gets its vote only after it has fetched the attachments.
+        running = remaining & {raft.server_id, *filter(self._keeps_up, raft.answering)}
+        if voters <= remaining or (running | (remaining - voters)) - incomplete:
             return None
-        return "only the servers that would be removed have all large files: make room on the others, and wait for them"
+        if voters <= incomplete and any(Flag.DISK_FULL not in flags_of[server] for server in running & voters):
+            return None  # A server with room lacks only what nobody can send.
+        return (
+            "only the servers that would be removed have all large files: "
+            "start the others or make room on them, and wait for them"
+        )
+
+    def _keeps_up(self, follower: int) -> bool:
+        """Return whether a follower has entries of this term. One that is far behind doesn't know what it lacks."""
+        progress = self._raft.progress[follower]
+        return progress.is_connected and self._raft.log.term_at(progress.match_index) == self._raft.current_term
 
     @property
     def refuses_changes(self) -> bool:

@@ -286,6 +286,11 @@ class Node:
         return self._transport.supported_version(server_id)
 
     @property
+    def has_caught_up_once(self) -> bool:
+        """Whether all that was committed before this server's start is applied here. Its session comes after that."""
+        return self.submissions.session != 0
+
+    @property
     def members_index(self) -> int:
         """The log index that identifies the present members on all servers; 0 if the members never changed."""
         index = self.raft.configuration_index  # Raft doesn't know the index of an entry that a snapshot has replaced.

@@ -69,6 +69,7 @@ class BlobStore:
         self._table.on_promised, self.writer.on_done = self._promised, self.receiver.settle
         self.repairs.expect(sorted(store.stagings.promised))
         node.attach(self)
+        node.disk_space.is_incomplete = True  # Until this server has found out.
         self._replay_with_saved_history(has_had_blobs=directory.exists())
 
     def _replay_with_saved_history(self, *, has_had_blobs: bool) -> None:
@@ -102,7 +103,9 @@ class BlobStore:
             self._node.disk_space.is_incomplete = self._is_incomplete()
 
     def _is_incomplete(self) -> bool:
-        """Return whether this server lacks content of the store. Blobs that are about to be written don't count."""
+        """Return whether this server may lack content of the store. Blobs that are about to be written don't count."""
+        if not (self.scrubber.has_checked_presence and self._node.has_caught_up_once):
+            return True
         disk_space, promised = self._node.disk_space, self._store.stagings.promised
         unsaved = self.writer.unsaved if disk_space.is_full or disk_space.is_incomplete else ()
         return bool(self.repairs.damaged) or any(each not in promised for each in chain(self.repairs.expected, unsaved))

@@ -41,6 +41,8 @@ class Scrubber:
     _runtime: Runtime
     passes: int = attrs.field(default=0, init=False)
     """How many have been completed since the start."""
+    has_checked_presence: bool = attrs.field(default=False, init=False)
+    """Whether the files that were missing at the start have been reported."""
 
     async def run(self) -> None:
         """Make rounds until cancelled. Raises DiskFailed."""
@@ -48,9 +50,11 @@ class Scrubber:
         first = await run_blocking(self._directory.read_scrub_position) % SLICES if self._writer.saved else 0
         while True:
             end = SLICES
-            if table.count or self._writer.saved:
+            if has_blobs := table.count or self._writer.saved:
                 await self._catch_up()
                 await self._check_presence()
+            self.has_checked_presence = True
+            if has_blobs:
                 end = await self._check_slices(first)
             self.passes += end == SLICES
             if end % SLICES != first:

@@ -253,6 +253,30 @@ def test_the_last_server_with_all_content_is_not_removed(cluster: Cluster) -> No
     assert blobs_of(cluster, full) == blobs_of(cluster, leader)
 
 
+@scenario(NEAR)
+def test_a_dead_or_starting_server_does_not_count_as_having_the_content(cluster: Cluster) -> None:
+    leader, full, dead = roles(cluster)
+    fill_disk(cluster, full)
+    cluster.change(leader, upload(cluster))
+    cluster.run_for(SECOND_US)
+    why_not = cluster.server(leader).node.disk_space.why_attachments_would_be_lost
+    assert why_not({full, dead}) is None
+    cluster.crash(dead)
+    cluster.run_for(SECOND_US)
+    assert why_not({full, dead}) is not None
+    assert why_not({leader, full}) is None
+    cluster.restart(dead)
+    cluster.wait(lambda: why_not({full, dead}) is None, 5 * SECOND_US, "the server is back")
+
+    cluster.network.lets_pass = without_content_for(full)
+    cluster.crash(full)
+    cluster.server(full).disk.space_bytes = None
+    cluster.restart(full)
+    for _ in range(1000):
+        cluster.run_for(MILLISECOND_US // 2)
+        assert why_not({full}) is not None
+
+
 @scenario(Settings(servers=1, history_bytes=300_000))
 def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: Cluster) -> None:
     server = cluster.server(only := cluster.wait_for_leader())
