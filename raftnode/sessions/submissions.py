@@ -95,6 +95,12 @@ class Submissions:
         self._waiting_count += 1
         self.pending_bytes += len(submission.payload)
 
+    def rewrite(self, submission: Submission, payload: bytes) -> None:
+        """Replace the payload of a waiting batch, which keeps its place."""
+        assert not submission.proposed, "a log may have the batch"
+        self.pending_bytes += len(payload) - len(submission.payload)
+        submission.payload = payload
+
     def withdraw(self, submission: Submission) -> bool:
         """Stop waiting for a batch. Return True if it was never proposed, so that it won't ever be applied.
 

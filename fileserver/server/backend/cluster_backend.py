@@ -90,6 +90,8 @@ class ClusterBackend:
         self._node.disk_space.is_memory_full = self.memory.refusal is not None
         if self._clock.was_suspended():
             self._give_up_late_requests()
+        if self._changes.has_early_batches and self._node.has_caught_up_once:
+            self._changes.encode_early_batches_again()
         self._node.turn(self._changes)
         self.blobs.turn()
         self.comparison.notice_checkpoint()
@@ -241,8 +243,6 @@ class ClusterBackend:
 
     def upgrade_needed(self, cluster_version: int) -> Error:
         """Return the error for a command that needs a higher cluster version than the one in use."""
-        if self._node.replica.applied_index < min(self._last_index_at_start, self._node.raft.log.last_index):
-            return NotApplied(Reason.CATCHING_UP)  # The rest of its log may have the upgrade.
         return upgrade_needed(self._node, cluster_version)
 
     def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error | None:

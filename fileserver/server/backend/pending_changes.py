@@ -53,6 +53,8 @@ class PendingChanges:
     """The memory that their content takes. In the log, it may be compressed to next to nothing."""
     _bulk_progress_us: int = attrs.field(default=0, init=False)
     """When a step of a staging was last applied."""
+    has_early_batches: bool = attrs.field(default=False, init=False)
+    """Whether batches were encoded before this server had caught up."""
 
     def gather(self, batch: ChangeBatch) -> None:
         """Add changes to the next batch."""
@@ -81,9 +83,25 @@ class PendingChanges:
         self._overhead_bytes = max(len(submission.payload) - batch.content_bytes, 0) // (len(batch.proposals) or 1)
         return submission
 
+    def encode_early_batches_again(self) -> None:
+        """Use the cluster version that this server has learned by catching up. Call this before they are proposed.
+
+        A server with an empty disk begins at version 1, whose batches have no date. Their files would get the date of
+        the cluster's previous change, however old that is.
+        """
+        self.has_early_batches = False
+        for batch, changes in [*self.in_flight.items()]:
+            if not changes.submission.proposed:
+                self._node.submissions.rewrite(changes.submission, self._encode(batch))
+
+    def _encode(self, batch: ChangeBatch) -> bytes:
+        date_us = self._date_us()
+        return batch.encode(self._store.cluster_version, date_us if date_us > 0 else 1)  # 0 would mean no date.
+
     def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
-        payload = batch.encode(self._store.cluster_version, max(self._date_us(), 1))  # 0 would mean no date.
-        submission = Submission(payload, partial(self._applied, batch), lane)
+        if not self._node.submissions.session:
+            self.has_early_batches = True
+        submission = Submission(self._encode(batch), partial(self._applied, batch), lane)
         self.in_flight[batch] = _Changes(submission, since_us)
         self.content_bytes += batch.content_bytes
         return submission

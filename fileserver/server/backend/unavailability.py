@@ -58,9 +58,17 @@ def redirect_to_successor(raft: Raft) -> Redirect | NotApplied:
     return Redirect(str(others[ranked[0]].client)) if ranked else NotApplied(Reason.NO_LEADER)
 
 
-def upgrade_needed(node: Node, cluster_version: int) -> Invalid:
-    """Return the error for a request that needs a higher cluster version than the one in use."""
-    old = [each for each in node.raft.configuration.members if (node.supported_version(each) or 0) < cluster_version]
+def upgrade_needed(node: Node, cluster_version: int) -> Invalid | NotApplied:
+    """Return the error for a request that needs a higher cluster version than this server has applied.
+
+    Clients give up after `Invalid`, so a server that may have missed the upgrade sends them on with `NotApplied`.
+    """
+    raft = node.raft
+    old = [each for each in raft.configuration.members if (node.supported_version(each) or 0) < cluster_version]
+    is_old_one_connected = any(map(node.supported_version, old))
+    is_current = raft.leader_id is not None and node.replica.applied_index >= raft.known_commit_index
+    if not (node.has_caught_up_once and (is_old_one_connected or is_current)):
+        return timeout_cause(node) if raft.leader_id is None else NotApplied(Reason.CATCHING_UP)
     versions = cluster_version, node.replica.version.number
     if not old:
         return Invalid(Reason.UPGRADING, versions)

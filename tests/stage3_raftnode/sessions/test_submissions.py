@@ -225,3 +225,13 @@ def test_a_snapshot_before_there_is_a_session() -> None:
     client = Client(session=0)
     client.submissions.restored(None)
     assert client.submissions.session == 0
+
+
+def test_a_rewritten_batch_keeps_its_place() -> None:
+    submissions = Submissions()
+    submissions.add(first := Submission(b"old", print))
+    submissions.add(Submission(b"next", print))
+    submissions.rewrite(first, b"longer")
+    submissions.session_opened(1)
+    assert [each.payload for each in submissions.take()] == [b"longer", b"next"]
+    assert submissions.pending_bytes == 10

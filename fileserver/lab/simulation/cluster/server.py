@@ -27,6 +27,7 @@ from fileserver.lab.simulation.cluster.simulated_time import Action, WallClock
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.commands import Proposal, Result
+from fileserver.model.errors import Error, Invalid
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import EARLIER, SUPPORTED, StoreMachine
@@ -136,6 +137,20 @@ def _meaning(proposal: Proposal) -> tuple[object, ...]:
     commands = [*map(in_one_piece, proposal.commands)]
     staged = proposal.staged and (proposal.staged.number, proposal.is_transaction and proposal.staged.sizes)
     return commands, proposal.once, proposal.is_transaction, proposal.author or ANONYMOUS, staged
+
+
+class WatchedBackend(ClusterBackend):
+    """Checks refusals for the cluster version. Clients can't, since they don't know when the server has started."""
+
+    version_at_start = FIRST_VERSION.number
+    """The highest cluster version that another server had applied when this one started."""
+
+    def upgrade_needed(self, cluster_version: int) -> Error:
+        """See Backend."""
+        error = super().upgrade_needed(cluster_version)
+        if isinstance(error, Invalid) and cluster_version <= self.version_at_start:
+            raise Violation(f"the cluster has had version {self.version_at_start} since before the refusal {error}")
+        return error
 
 
 class WatchedNode(Node):
@@ -249,7 +264,7 @@ class SimulatedServer:
     store: Store
     machine: Machine
     blobs: BlobStore
-    backend: ClusterBackend
+    backend: WatchedBackend
     service: Service
     runtime: SimulatedRuntime
     has_known_leader: bool
@@ -607,7 +622,7 @@ class SimulatedServer:
         self.blob_files.check_entries(recovered.runs)
         self.node.check_saving = self.blob_files.check_entries
         self.blobs = WatchedBlobs(self, self._log)
-        self.backend = ClusterBackend(
+        self.backend = WatchedBackend(
             config_of(self.options),
             self.node,
             self.store,
@@ -616,6 +631,8 @@ class SimulatedServer:
             self.wall_clock.read_us,
             partial(WatchedChanges, self.wall_clock),
         )
+        versions = (other.store.cluster_version for other in self.others_up() if other.cluster is self.cluster)
+        self.backend.version_at_start = max(versions, default=FIRST_VERSION.number)
         self._updated.clear()
         self._clients.clear()
         self._busy_ticks = 0
