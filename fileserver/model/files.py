@@ -47,6 +47,7 @@ TAGS_ATTRIBUTE: Final = "x-amz-tagging"
 """S3's tags, written like the query of a URL."""
 MTIME_ATTRIBUTE: Final = "mtime"
 """When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
+TIME_ATTRIBUTES: Final = ("atime", "ctime", MTIME_ATTRIBUTE)
 ORIGIN_ATTRIBUTE: Final = ""
 """What a file has from before its version, as two numbers with a space between. Clients can neither set nor see it.
 
@@ -138,6 +139,11 @@ def is_edited(attributes: Attributes) -> bool:
 def without_origin(attributes: Attributes) -> Attributes:
     """Return the attributes that a copy gets."""
     return attributes[1:] if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else attributes
+
+
+def without_times(attributes: Attributes) -> Attributes:
+    """Return the attributes whose change is worth a kept version."""
+    return tuple(pair for pair in without_origin(attributes) if pair[0] not in TIME_ATTRIBUTES)
 
 
 def with_origin(attributes: Attributes, *, identity: int = 0, renamed_us: int = 0) -> Attributes:

@@ -50,11 +50,12 @@ from fileserver.model.files import (
     renamed_us_of,
     with_origin,
     without_origin,
+    without_times,
 )
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
-from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE
+from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
 from fileserver.store.files.layout import Layout
@@ -394,24 +395,44 @@ class Changes:
         has_unused = self._layouts or state.table.unused
         changes: dict[int, Change] = {}
         edits: dict[int, list[_Edit] | None] = {}  # All that make up a change; None if it includes a write.
+        moves = self._moves() if self._sources else {}
         for kind, name, old, new in self._effects:
             if kind is None:
                 continue
             version += 1
             old_unused = self._unused_in(name, old) if has_unused else 0
-            changes[version] = Change._make((name, old, new, version, *common, kind is _APPEND, old_unused, None, 0))
+            changes[version] = Change(name, old, new, version, *common, kind is _APPEND, old_unused)
+            if version in moves and old is not None and new is not None and moves[version][0] == name:
+                is_same_file = identity_of(old) == identity_of(new)  # A copy makes a new file, even of equal content.
+                only_times = is_same_file and without_times(old.attributes) == without_times(new.attributes)
+                changes[version] = changes[version]._replace(is_append=is_same_file, only_times=only_times)
             if old is not None and (edit := self._edits.get(version)):
                 earlier = changes.pop(old.version, None)
                 own = edits.pop(old.version, [] if earlier is None or earlier.is_append else None)
                 edits[version] = None if own is None else [*own, edit]
                 if earlier is not None:
                     changes[version] = earlier._replace(
-                        new=new, version=version, is_append=earlier.is_append and kind is _APPEND
+                        new=new, version=version, is_append=earlier.is_append and kind is _APPEND, only_times=False
                     )
         for version, own in edits.items():
             if own is not None:
                 changes[version] = self._with_undo(changes[version], own)
-        return [*changes.values()]
+        return self._with_renames(changes, moves) if moves else [*changes.values()]
+
+    def _moves(self) -> dict[int, tuple[Name, int]]:
+        """Return the name and the version from which each new version takes over its content, free of charge."""
+        sources = self._sources if self._state.cluster_version >= VERSION_4 else {}
+        return {version: (name, file.version) for version, (name, file, is_moved) in sources.items() if is_moved}
+
+    def _with_renames(self, changes: dict[int, Change], moves: dict[int, tuple[Name, int]]) -> list[Change]:
+        """Mark the changes whose old content has a new name. If a patch has joined the rename, the content differs."""
+        can_pass_charge = self._state.kept.can_pass_charge
+        renamed = {
+            old_version
+            for version, (name, old_version) in moves.items()
+            if version in changes and name != changes[version].name and can_pass_charge(name, changes[version].name)
+        }
+        return [it._replace(is_renamed=True) if it.old and it.old.version in renamed else it for it in changes.values()]
 
     def _with_undo(self, change: Change, edits: list[_Edit]) -> Change:
         name, old, kept = change.name, change.old, self._state.kept

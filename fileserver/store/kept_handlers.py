@@ -172,8 +172,8 @@ def _purge(command: Purge, state: State) -> int:
         if row is None:
             raise Refused(NOT_FOUND)
         rows = [row]
-    for row in rows:  # Oldest first, so that no row changes before it is removed.
-        _remove_for_good(row, state)
+    for row in rows:  # Oldest first, so that no row takes over content. Its charge may change all the same.
+        _remove_for_good(state.kept.find(row.name, row.id) or row, state)
     return len(rows)
 
 
@@ -188,6 +188,8 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
     is_current = file is not None and file.version == (command.id if row is None else row.version)
     if not is_current and (row is None or row.until or file is not None):
         return
+    if file is not None:
+        kept.charge_old_name(file)
     previous = kept.index.last_of(name)
     start = None if file is None else (row or kept.index.row_of(name, file)).began
     if previous is not None and previous.flags & KEPT:
@@ -197,6 +199,7 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
         kept.put(row._replace(size=previous.size, content=previous.content))
+        kept.charge_old_name(previous)  # The file has a new identity.
     else:
         if is_current:
             changes.replace_unkept(name, None)

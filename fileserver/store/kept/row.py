@@ -36,7 +36,7 @@ class Row(NamedTuple):
     name: Name
     flags: int
     id: int
-    """The version of the change. It stays the same if the row becomes current again, whereas `version` doesn't."""
+    """The version of the change. Unlike `version`, it stays if the row becomes current again or gets new times."""
     version: int
     since: int
     since_us: int
@@ -48,7 +48,7 @@ class Row(NamedTuple):
     size: int = 0
     modified_us: int = 0
     charged_bytes: int = 0
-    """What counts for quotas. Content that the next row or the file has is charged there."""
+    """What counts for quotas. Content that the next row, the file or its new name has is charged there."""
     content: Content = b""
     attributes: Attributes = ()
     client: bytes = b""

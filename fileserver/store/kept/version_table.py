@@ -9,6 +9,9 @@ Theory of operation
     version, so the version that it replaces has none, and is read from the beginning of the next row that has some.
     A version that patches replace has only what they have overwritten (:mod:`fileserver.store.kept.undo`).
 
+    Since cluster version 4, a change of attributes counts as an append of nothing, and a change of times alone adds no
+    row. What a rename leaves behind is free while the new name has the content (:mod:`fileserver.store.kept.renamed`).
+
 Invariants
     The rows of a name are in order of id, and also of ``version`` and ``since``. Only the last can be current.
     A kept version without content is directly followed by a row of its name that has, or leads to, that content.
@@ -28,6 +31,7 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
 from fileserver.store.files.quota_table import QuotaTable
+from fileserver.store.kept.renamed import RenamedVersions
 from fileserver.store.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
 from fileserver.store.kept.row_index import RowIndex
 from fileserver.store.kept.rule_table import RuleTable
@@ -58,13 +62,16 @@ class Change(NamedTuple):
     """Set if patches have kept some of the old content."""
     freed_bytes: int = 0
     """What only undo records hold of blobs from now on, beside their own bytes."""
+    is_renamed: bool = False
+    """Whether the old content is charged under another name from now on."""
+    only_times: bool = False
 
     @property
     def kept_bytes(self) -> int:
         """What keeping the old version is charged."""
         if self.undo is not None:
             return size_of(self.undo) + self.freed_bytes
-        return 0 if self.is_append or self.old is None else self.old.size + self.old_unused_bytes
+        return 0 if self.is_append or self.is_renamed or self.old is None else self.old.size + self.old_unused_bytes
 
 
 def _memory_of(content: Content) -> int:
@@ -89,6 +96,7 @@ class VersionTable:
     digest: int = attrs.field(default=0, init=False)
     removed: int = attrs.field(default=0, init=False)
     """How many rows this server has removed since it loaded the store."""
+    _renamed: RenamedVersions = attrs.field(factory=RenamedVersions, init=False)
 
     # Reading
 
@@ -114,6 +122,13 @@ class VersionTable:
         earlier = self.index.last_flags(name, RECORDS_MAX + 1)[:-1]
         return len(earlier) < RECORDS_MAX or bool(earlier.translate(None, _WITHOUT_CONTENT))
 
+    def can_pass_charge(self, name: Name, target: Name) -> bool:
+        """Return whether a rename leaves content under the same rule, and within all of its quotas."""
+        rule = self.rules.in_force(name)
+        if rule is None or rule.state is not _KEEPING or rule is not self.rules.in_force(target):
+            return False
+        return all(target.startswith(quota.prefix) for quota in self._quotas.applying_to(name))
+
     def usage(self, prefix: Name) -> tuple[int, int]:
         """Return the number of kept versions with a prefix, and the bytes that they are charged."""
         if not prefix or not self.versions:
@@ -136,7 +151,7 @@ class VersionTable:
             name, old, rule = change.name, change.old, self.rules.in_force(change.name)
             if old is None and change.new is None:
                 growth.append((name, 0, 1))
-            if rule is None or old is None:
+            if rule is None or old is None or change.only_times:
                 continue
             if rule.state is not _KEEPING and not self._keeps(rule, self.index.row_of(name, old)):
                 continue
@@ -179,7 +194,7 @@ class VersionTable:
 
     def _rows_for(self, change: Change, rule: KeepRule) -> list[Row]:
         """Return the completed last row of the file and that of the change, if any, and count them."""
-        name, old, new, version, since, date_us, clock_us, client, is_append, _, undo, _ = change
+        name, old, new, version, since, date_us, clock_us, client, is_append, _, undo, _, _, only_times = change
         stored = self.index.last_of(name)
         if stored is not None and stored.flags & CURRENT and (old is None or old.version != stored.version):
             self.remove(stored)  # The backup from which it was restored lacked its file.
@@ -187,6 +202,8 @@ class VersionTable:
             stored = self.index.last_of(name)
         last = stored if old is None else self.index.row_after(stored, name, old)
         is_keeping = rule.state is _KEEPING
+        if only_times and last is not None and (is_keeping or rule.state is RuleState.SUSPENDED):
+            return [self._renumbered(last, version, is_stored=last is stored)]
         if not is_keeping:
             last = self._drop_unkept(rule, change, last)
         rows = []
@@ -208,6 +225,14 @@ class VersionTable:
             self._count(row, 1)
         return rows
 
+    def _renumbered(self, row: Row, version: int, *, is_stored: bool) -> Row:
+        """Return a current row with another version, and count it."""
+        if is_stored:
+            self._count(row, -1)
+        row = row._replace(version=version)
+        self._count(row, 1)
+        return row
+
     @staticmethod
     def _keeps(rule: KeepRule, row: Row) -> bool:
         return rule.state is _KEEPING or (rule.state is RuleState.SUSPENDED and not row.flags & NULL)
@@ -222,6 +247,8 @@ class VersionTable:
             dropped = self.find(name, last.id) if last is not None and is_lost else None
         if dropped is not None:
             self.remove(dropped)
+        if is_lost and change.old is not None:
+            self.charge_old_name(change.old)
         if rule.state is RuleState.ENDED:  # The change gets no row, so a revert to any earlier instant would miss it.
             self.rules.add_gap(name, Gap(BEGINNING, Instant(change.version, change.date_us)))
         elif last is not None and is_lost:
@@ -266,11 +293,18 @@ class VersionTable:
             content, flags = self.file_of(previous).content, previous.flags & ~EDITED | HAS_CONTENT
             charged_bytes = previous.size + unused_bytes(pieces_of(content))
             self.put(previous._replace(flags=flags, content=content, charged_bytes=charged_bytes))
+        elif row.charged_bytes and self._renamed.by_identity:
+            self.charge_old_name(row)
         self.index.remove(row)
         self._count(row, -1)
         if row.flags & KEPT:  # A marker says nothing that the version before it doesn't.
             self.rules.add_gap(row.name, row.gap)
         self.removed += 1
+
+    def charge_old_name(self, lost: Row | File) -> None:
+        """Charge the kept version that has shared its content with a version that is no longer charged, if any."""
+        if (found := self._renamed.before(lost)) and (row := self.find(found[1], found[0])):
+            self.put(row._replace(charged_bytes=row.size + unused_bytes(pieces_of(row.content))))
 
     def note_compacted(self, name: Name, version: int, content: Content, freed_bytes: int) -> None:
         """Share a file's content again after it was replaced by equal content. Undo records hold what is freed."""
@@ -297,6 +331,8 @@ class VersionTable:
             self.charged_bytes += sign * row.charged_bytes
             self.resident_bytes += sign * _memory_of(row.content)
             self._quotas.add(row.name, sign * row.charged_bytes, sign)
+            if not row.charged_bytes and row.size and row.flags & HAS_CONTENT:
+                self._renamed.count(row, sign)
         elif row.flags & BARE:
             self._quotas.add(row.name, 0, sign)
 

@@ -7,7 +7,7 @@ claims to know more than it has kept is found out even if this module makes the 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 import attrs
@@ -47,11 +47,13 @@ class Entry(NamedTuple):
     """Only for a kept version."""
     is_free: bool = False
     """Whether quotas ignore its bytes, because the next entry begins with them."""
+    is_renamed: bool = False
+    """Whether quotas ignore its bytes, because they are charged under the file's new name."""
 
     @property
     def charged_bytes(self) -> int:
         """What it counts for quotas."""
-        return 0 if self.file is None or self.is_free else len(self.file.content)
+        return 0 if self.file is None or self.is_free or self.is_renamed else len(self.file.content)
 
 
 class Effect(NamedTuple):
@@ -63,6 +65,9 @@ class Effect(NamedTuple):
     version: int
     client: bytes
     is_append: bool
+    """Also true of a change of attributes."""
+    only_times: bool = False
+    is_renamed: bool = False
 
     @property
     def is_bare(self) -> bool:
@@ -102,6 +107,18 @@ class KeptModel:
         if 0 < current.version == (entry.version if entry else number):
             return current
         return entry.file if entry else None
+
+    def shown(self, name: bytes, file: FileState, at: int, changed: Callable[[int], FileState]) -> FileState:
+        """Return how the past shows a file: new times change a version in place. ``changed`` finds any version."""
+        for entry in self.of(name):
+            if entry.id <= file.version <= entry.version != entry.id:
+                version = entry.id if at < entry.version else entry.version
+                return attrs.evolve(file, version=version, attributes=changed(entry.version).attributes)
+        return file
+
+    def share_rule(self, name: bytes, other: bytes) -> bool:
+        """Return whether one rule keeps the versions of two files."""
+        return self.state_for(name) is RuleState.KEEPING and self._in_force(name) == self._in_force(other)
 
     def under(self, prefix: bytes) -> list[tuple[bytes, Entry]]:
         """Return the entries of all files with a prefix, by path."""
@@ -187,9 +204,9 @@ class KeptModel:
 
     def growth(self, effects: Sequence[Effect]) -> tuple[int, int]:
         """Return the bytes and files that a proposal needs room for. Each file gets credit for one that leaves."""
-        keeping = [effect for effect in effects if self._keeps(effect)]
+        keeping = [effect for effect in effects if self._keeps(effect) and not effect.only_times]
         leaving = [entry for name in {effect.name for effect in keeping} if (entry := self._surplus(name, 1))]
-        added_bytes = sum(len(effect.old.content) for effect in keeping if not effect.is_append)
+        added_bytes = sum(len(effect.old.content) for effect in keeping if not (effect.is_append or effect.is_renamed))
         added_files = len(keeping) + sum(effect.is_bare for effect in effects)
         return added_bytes - sum(entry.charged_bytes for entry in leaving), added_files - len(leaving)
 
@@ -197,21 +214,27 @@ class KeptModel:
 
     def record(self, effect: Effect, since: int, clock_us: int) -> None:
         """Note a change that belongs to the transaction which begins with the version ``since``."""
-        name, old, new, version, client, is_append = effect
+        name, old, new, version, client, is_append, only_times, is_renamed = effect
         if not self._covering(name):
             return
         state, is_kept = self.state_for(name), self._keeps(effect)
         replaced = self._entry_for(name, old)
+        if only_times and state in (RuleState.KEEPING, RuleState.SUSPENDED):
+            self.entries[name] = *(it for it in self.of(name) if it is not replaced), replaced._replace(version=version)
+            self._remove_surplus(name)
+            return
         for entry in self.of(name) if state is not RuleState.KEEPING else ():
             if entry.is_null if state is RuleState.SUSPENDED else entry.kind is VersionKind.CURRENT:
                 self.remove(name, entry)
+        if old.version and not is_kept:
+            self.charge_old_name(old)
         if state is RuleState.ENDED:
             self.add_gap(name, 0, version)
         elif old.version and not is_kept:
             self.add_gap(name, replaced.since, since)
         entries = [entry for entry in self.of(name) if entry.kind is not VersionKind.CURRENT]
         if is_kept:
-            entries.append(replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append))
+            entries.append(replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append, is_renamed=is_renamed))
         if entries and not entries[-1].until:
             entries[-1] = entries[-1]._replace(until=since, until_clock_us=clock_us)
         if state is not RuleState.ENDED:
@@ -219,6 +242,24 @@ class KeptModel:
             is_null = state is RuleState.SUSPENDED
             entries.append(Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare))
         self.entries[name] = tuple(entries)
+        self._remove_surplus(name)
+
+    def charge_old_name(self, lost: FileState) -> None:
+        """Charge the last version that a file has left behind under another name, because a later one is lost."""
+        earlier = [
+            (it.id, name)
+            for name, it in self.under(b"")
+            if it.is_renamed
+            and it.file
+            and it.file.content
+            and it.file.identity == lost.identity
+            and it.id < lost.version
+        ]
+        if earlier:
+            number, name = max(earlier)
+            self.entries[name] = tuple(it._replace(is_renamed=False) if it.id == number else it for it in self.of(name))
+
+    def _remove_surplus(self, name: bytes) -> None:
         if oldest := self._surplus(name, 0):
             self.remove(name, oldest)
             first = self.of(name)[0]
@@ -229,9 +270,12 @@ class KeptModel:
         """Remove an entry. If it is a kept version, the file is no longer known for that version's time."""
         entries = [*self.of(name)]
         place = [each.id for each in entries].index(entry.id)
-        if not entries.pop(place).is_free and place:
+        entry = entries.pop(place)
+        if is_taken_over := not entry.is_free and place and entries[place - 1].is_free:
             entries[place - 1] = entries[place - 1]._replace(is_free=False)
         self.entries[name] = tuple(entries)
+        if entry.file and entry.charged_bytes and not is_taken_over:
+            self.charge_old_name(entry.file)
         if entry.file:
             self.add_gap(name, entry.since, entry.until)
 
@@ -243,10 +287,12 @@ class KeptModel:
     def uncover(self, name: bytes, version: int) -> None:
         """Make the last entry of a file the latest again. A kept version becomes current as ``version``."""
         *earlier, last = self.of(name)
-        if last.file:
+        if file := last.file:
             self.add_gap(name, last.until if last.id == last.version else last.since, version)
             last = Entry(VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client)
         self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)
+        if file:
+            self.charge_old_name(file)
 
     def add_gap(self, name: bytes, start: int, end: int) -> None:
         """Note that a file isn't known from one version to before another."""

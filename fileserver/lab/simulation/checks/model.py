@@ -270,11 +270,15 @@ class FilesModel:
         """Return the moment after an entry."""
         return self._moments[bisect_right(self._moments, index, key=lambda moment: moment.index) - 1]
 
-    def files_at(self, prefix: bytes, at: int) -> dict[bytes, FileState]:
+    def files_at(self, prefix: bytes, at: int, kept: KeptModel | None = None) -> dict[bytes, FileState]:
         """Return the files with a prefix after the transaction that has a version, whether or not they were kept."""
         last = next((versions[-1] for versions in reversed(self.transactions) if at in versions), at)
         files = {it.name: it.left for version, it in self.changes.items() if version <= last}
-        return {name: file for name, file in files.items() if file.version and name.startswith(prefix)}
+        return {
+            name: (kept or self.kept).shown(name, file, at, lambda version: self.changes[version].left)
+            for name, file in files.items()
+            if file.version and name.startswith(prefix)
+        }
 
     def uploads_since(self, index: int) -> list[tuple[int, Uploads]]:
         """Return the multipart uploads after an entry and after each later one that changed them, with its index."""
@@ -544,7 +548,11 @@ class FilesModel:
         if isinstance(command, c.CheckIdentity):
             return 0 if file.identity == command.identity else WrongVersion(file.version)
         new = attrs.evolve(file, attributes=_merged(file.attributes, command.attributes), made_by=file.identity)
-        return self._link(index, command.name, new, is_moved=True)
+        version = self._link(index, command.name, new, is_moved=True)
+        if self.cluster_version >= 4:
+            only_times = all(key in ("atime", "ctime", "mtime") for key, _ in {*file.attributes} ^ {*new.attributes})
+            self._effects[-1] = self._effects[-1]._replace(is_append=True, only_times=only_times)
+        return version
 
     def _run_locking(self, command: _Locking) -> int | Error:
         user = self._client if self.users.credentials else b""
@@ -750,6 +758,7 @@ class FilesModel:
                 return 0
         elif not 0 < file.version == command.id:
             return NOT_FOUND
+        kept.charge_old_name(file)
         if kept.of(name) and (previous := kept.of(name)[-1].file):
             restored = attrs.evolve(previous, deadline_us=0, renamed_us=self._date_us, made_by=0)
             self._link(index, name, restored, is_moved=False)
@@ -776,6 +785,15 @@ class FilesModel:
         for old, new in moves.items():
             if old != new and old not in arriving:
                 self._record(index, EventKind.DELETE, old, NEVER_WAS, b"")
+        free = {
+            arriving[new].version
+            for old, new in moves.items()
+            if new in arriving and self.cluster_version >= 4 and self.kept.share_rule(old, new)
+            if all(
+                new.startswith(prefix) for prefix, most in self._quotas.items() if any(most) and old.startswith(prefix)
+            )
+        }
+        self._effects = [it._replace(is_renamed=True) if it.old.version in free else it for it in self._effects]
 
     def _deadline(self, exptime: int) -> int:
         return self.clock_us + exptime * 1_000_000 if exptime > 0 else 0

@@ -154,7 +154,7 @@ def _is_refusal(name: bytes, at: int, reply: Reply, moment: Moment, *, is_prefix
 def _is_file(model: FilesModel, name: bytes, at: int, reply: Reply, moment: Moment) -> bool:
     if at > moment.version or reply.word == b"ERR_GONE":
         return _is_refusal(name, at, reply, moment, is_prefix=False)
-    if (file := model.files_at(name, at).get(name)) is None:
+    if (file := model.files_at(name, at, moment.kept).get(name)) is None:
         return reply.line == b"ERR_FILE_NOT_FOUND"
     return reply.line.startswith(b"CONTENTS %d " % file.version) and reply.content == file.content
 
@@ -163,7 +163,7 @@ def _is_listing(model: FilesModel, prefix: bytes, at: int, with_folders: bool, r
     if at > moment.version or reply.word != b"DIR":
         return _is_refusal(prefix, at, reply, moment, is_prefix=True)
     expected = {}
-    for name, file in model.files_at(prefix, at).items():
+    for name, file in model.files_at(prefix, at, moment.kept).items():
         top, slash, _ = name.removeprefix(prefix).partition(b"/")
         if with_folders and slash:
             expected[prefix + top + slash] = Listed(prefix + top + slash, 0, 0, 0)
