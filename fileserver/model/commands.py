@@ -234,6 +234,21 @@ class SetLease:
     is_new: bool
 
 
+@command(79, "lease", since=4, needs_memory=False, needs_disk=False)
+class ResumeLease:
+    """Replace the lease `former` by a new one, which takes over its claims. The result is the store's version.
+
+    If `former` has expired, claims are left out if others have locked their ranges or changed their files since the
+    author's last contact. That is the last use of `former`, or `version` if that is later.
+    """
+
+    name: Name
+    lease: bytes
+    seconds: int
+    former: bytes
+    version: int
+
+
 @command(60, "check", since=3, needs_memory=False, needs_disk=False)
 class CheckLease:
     """Abort the transaction unless the author has this lease."""
@@ -723,6 +738,7 @@ TransactionCommand: TypeAlias = (
 Command: TypeAlias = (
     TransactionCommand
     | SetLease
+    | ResumeLease
     | SetLocks
     | SetRule
     | SetLifecycle

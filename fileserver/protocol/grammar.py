@@ -11,7 +11,8 @@ docs/protocol.md describes the requests, except for these, which are only for ``
 * ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
 * ``tag`` and ``check-tags`` replace and check the tags of a version.
 * ``set-key`` replaces a user's secret key, and ``add-key`` sets one only for a user without a key.
-* ``lease``, ``check-lease``, ``set-locks`` and ``locks`` serve mounts (:mod:`fileserver.model.file_locks`).
+* ``lease``, ``resume-lease``, ``check-lease``, ``set-locks`` and ``locks`` serve mounts
+  (:mod:`fileserver.model.file_locks`).
 * ``find`` describes the file with an identity, and ``excerpt`` is a ``fetch`` with ``#<identity>`` before the date.
 * ``locate``, ``get-key``, ``get-bucket``, ``act-as``, ``continue-as`` and ``wrong-signature`` get ``ERR_DENIED`` on
   every port.
@@ -340,6 +341,8 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("find <identity>", queries.FindFile, identity=IDENTITY),
     Rule("lease <lease> <seconds> <is-new> [<prefix>]", commands.SetLease,
          lease=LEASE, seconds=SECONDS, is_new=BOOLEAN, name=NAME, defaults={"name": b""}, once=True),
+    Rule("resume-lease <lease> <seconds> <former> <version> [<prefix>]", commands.ResumeLease,
+         lease=LEASE, seconds=SECONDS, former=LEASE, version=VERSION, name=NAME, defaults={"name": b""}, once=True),
     Rule("check-lease <lease>", commands.CheckLease, lease=LEASE),
     Rule("set-locks <name> <identity> <lease> <numbytes>", commands.SetLocks,
          name=NAME, identity=IDENTITY, lease=LEASE, content=NUMBYTES, content_bytes_max=SPANS_BYTES_MAX, once=True),

@@ -47,6 +47,7 @@ from fileserver.model.commands import (
     Purge,
     RenameAll,
     Result,
+    ResumeLease,
     RevertAll,
     SetLease,
     SetLocks,
@@ -86,7 +87,7 @@ END: Final = b"END\r\n"
 QUEUED: Final = b"QUEUED\r\n"
 JOINED_BYTES_MAX: Final = 16 * 1024
 """Content up to this size is copied into the reply, which is cheaper than sending pieces."""
-_COUNTING: Final = (RenameAll, DeleteAll, RevertAll, Purge, SetLease, SetLocks)
+_COUNTING: Final = (RenameAll, DeleteAll, RevertAll, Purge, SetLease, ResumeLease, SetLocks)
 """The commands whose result is a count or the store's version, which may be 0."""
 _WORDS: Final = {Log: b"LOG", ListVersions: b"VERSIONS", ListAllVersions: b"VERSIONS", ListRules: b"RULES"}
 _WATCH_RETRY_SECONDS: Final = 1

@@ -18,7 +18,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, repeat
 
-from fileserver.model.commands import Aborted, Command, Proposal, Result, Staged
+from fileserver.model.commands import Aborted, CheckLease, Command, Proposal, Result, Staged
 from fileserver.model.contents import Content, pieces_of, size_of, slice_of
 from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST
 from fileserver.model.files import File, Name, deadline_after
@@ -29,6 +29,7 @@ from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, TYPED_BA
 from fileserver.store.changes import Changes
 from fileserver.store.handlers import handle
 from fileserver.store.kept.version_table import Change
+from fileserver.store.lock_handlers import note_transaction
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.writes import Writes
@@ -130,6 +131,8 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
         changes.commit()
     except Refused as refused:
         return Aborted(refused.error, len(commands) - 1)
+    if commands and type(commands[0]) is CheckLease:
+        note_transaction(state, commands[0].lease, commands)
     return state.version
 
 

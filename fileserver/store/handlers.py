@@ -48,6 +48,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     ReportDigest,
+    ResumeLease,
     SealStaging,
     SetAttributes,
     SetBucket,
@@ -99,7 +100,7 @@ from fileserver.store.compaction import compact
 from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
 from fileserver.store.kept.dump_view import DumpView
 from fileserver.store.kept_handlers import handle_kept
-from fileserver.store.lock_handlers import check_lease, set_lease, set_locks
+from fileserver.store.lock_handlers import check_lease, resume_lease, set_lease, set_locks
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 
@@ -140,6 +141,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             return changes.set_attributes(command.name, file, _merged(file.attributes, command.attributes)).version
         case SetLease():
             return set_lease(command, changes)
+        case ResumeLease():
+            return resume_lease(command, changes)
         case CheckLease():
             check_lease(command, changes)
         case SetLocks():

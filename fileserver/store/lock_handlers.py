@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
-from fileserver.model.commands import CheckLease, SetLease, SetLocks
+from fileserver.model.commands import CheckIdentity, CheckLease, Command, ResumeLease, SetLease, SetLocks
 from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, Invalid, Reason
 from fileserver.model.file_locks import (
     LEASE_SECONDS_MAX,
@@ -17,34 +18,68 @@ from fileserver.model.file_locks import (
     parse_spans,
 )
 from fileserver.model.files import Name, deadline_after
+from fileserver.model.versions import VERSION_4
 from fileserver.store.changes import Changes
 from fileserver.store.lock_table import Held, Lease
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 
 _STEPS_PER_SPAN: Final = 5
+_STEPS_PER_CLAIM: Final = 40
 
 
 def set_lease(command: SetLease, changes: Changes) -> int:
     """Begin, renew or end a lease, and return the store's version. Raises Refused."""
     state, lease, user = changes.for_locks(), command.lease, changes.user
-    if command.seconds and not changes.rights.readable(command.name):
-        raise Refused(DENIED)
-    if not is_lease(lease) or not 0 <= command.seconds <= LEASE_SECONDS_MAX:
-        raise Refused(Invalid(Reason.BAD_LEASE, (LEASE_SECONDS_MAX,)))
-    locks = state.locks
-    locks.remove_dead(state.clock_us)
-    if lease in locks.leases and locks.leases[lease].deadline_us <= state.clock_us:
+    _check_terms(command, changes)
+    locks, is_renewal = state.locks, command.seconds and not command.is_new
+    _remove_dead(state)
+    is_dead = lease in locks.leases and locks.leases[lease].deadline_us <= state.clock_us
+    if is_dead and not (is_renewal and _can_resume(state)):
         locks.remove_lease(lease)
-    if lease in locks.leases or (command.seconds and not command.is_new):
+    if lease in locks.leases or is_renewal:
         _require_lease(state, lease, user)
-    elif command.seconds and not locks.has_room(user, leases=1):
-        raise Refused(Invalid(Reason.TOO_MANY_LOCKS))
+    elif command.seconds:
+        _require_room(state, user, leases=1)
     if command.seconds:
-        locks.put_lease(lease, Lease(user, deadline_after(command.seconds, state.clock_us)))
+        _put_lease(state, command, user)
     elif lease in locks.leases:
         locks.remove_lease(lease)
     return state.version
+
+
+def resume_lease(command: ResumeLease, changes: Changes) -> int:
+    """Give the intact claims of a lease to a new one, and return the store's version. Raises Refused."""
+    state = changes.for_locks()
+    _check_terms(command, changes)
+    locks = state.locks
+    former = locks.leases.get(command.former)
+    if not command.seconds or command.lease in locks.leases:
+        raise Refused(Invalid(Reason.BAD_LEASE, (LEASE_SECONDS_MAX,)))
+    if former is None or former.user != changes.user or not former.version:
+        raise Refused(LEASE_LOST)
+    claims = locks.claims_of(command.former)
+    changes.spend(sum(_STEPS_PER_CLAIM + _STEPS_PER_SPAN * len(held.spans) for held in claims.values()))
+    locks.remove_lease(command.former)
+    _put_lease(state, command, changes.user)
+    contact = max(former.version, command.version)
+    for identity, held in claims.items():
+        if former.deadline_us > state.clock_us or _is_unchanged(state, identity, held, contact):
+            locks.put_claim(identity, command.lease, held)
+    return state.version
+
+
+def note_transaction(state: State, lease: bytes, commands: Sequence[Command]) -> None:
+    """Keep the changes that were just made under a lease from counting against it. Its mount may miss the reply."""
+    if not _can_resume(state):
+        return
+    locks = state.locks
+    locks.put_lease(lease, locks.leases[lease]._replace(version=state.version))
+    for command in commands:  # A mount checks the identity of an open file that it removes.
+        if isinstance(command, CheckIdentity):
+            held = locks.claims.get(command.identity, {}).get(lease)
+            if held is not None and state.table.name_of(command.identity, command.name) is None:
+                locks.put_claim(command.identity, lease, held._replace(is_orphan=True))
 
 
 def check_lease(command: CheckLease, changes: Changes) -> None:
@@ -66,9 +101,8 @@ def set_locks(command: SetLocks, changes: Changes) -> int:
     if adds_locks:
         new = _permitted(command, spans, state, changes)
     _require_lease(state, lease, changes.user)
-    locks.remove_dead(state.clock_us)
-    if not locks.has_room(changes.user, spans=len(spans) - len(old.spans)):
-        raise Refused(Invalid(Reason.TOO_MANY_LOCKS))
+    _remove_dead(state)
+    _require_room(state, changes.user, spans=len(spans) - len(old.spans))
     if adds_locks:
         _require_free(command, new, state, changes)
     locks.put_claim(identity, lease, new if spans else None)
@@ -86,6 +120,40 @@ def visible_claims(state: State, lease: bytes, identity: int, readable: tuple[Na
     ]
 
 
+def _can_resume(state: State) -> bool:
+    return state.cluster_version >= VERSION_4
+
+
+def _remove_dead(state: State) -> None:
+    if not _can_resume(state):
+        state.locks.remove_dead(state.clock_us)
+
+
+def _check_terms(command: SetLease | ResumeLease, changes: Changes) -> None:
+    if command.seconds and not changes.rights.readable(command.name):
+        raise Refused(DENIED)
+    if not is_lease(command.lease) or not 0 <= command.seconds <= LEASE_SECONDS_MAX:
+        raise Refused(Invalid(Reason.BAD_LEASE, (LEASE_SECONDS_MAX,)))
+
+
+def _put_lease(state: State, command: SetLease | ResumeLease, user: Name) -> None:
+    deadline_us = deadline_after(command.seconds, state.clock_us)
+    state.locks.put_lease(command.lease, Lease(user, deadline_us, state.version if _can_resume(state) else 0))
+
+
+def _is_unchanged(state: State, identity: int, held: Held, version: int) -> bool:
+    name = state.table.name_of(identity, held.name)
+    file = None if name is None else state.table.get(name)
+    return held.is_orphan if file is None else file.version <= version
+
+
+def _require_room(state: State, user: Name, *, leases: int = 0, spans: int = 0) -> None:
+    if _can_resume(state) and not state.locks.has_room(user, leases=leases, spans=spans):
+        state.locks.make_room(user, state.clock_us, leases=leases, spans=spans)
+    if not state.locks.has_room(user, leases=leases, spans=spans):
+        raise Refused(Invalid(Reason.TOO_MANY_LOCKS))
+
+
 def _require_lease(state: State, lease: bytes, user: Name) -> None:
     if not state.locks.is_alive(lease, user, state.clock_us):
         raise Refused(LEASE_LOST)
@@ -101,17 +169,22 @@ def _permitted(command: SetLocks, spans: tuple[Span, ...], state: State, changes
 
 
 def _require_free(command: SetLocks, new: Held, state: State, changes: Changes) -> None:
-    """Refuse a claim if others obstruct it, and mark these as wanted."""
+    """Refuse a claim if living leases obstruct it, and mark their claims as wanted. Dead leases lose theirs."""
+    locks, identity = state.locks, command.identity
+    living = dict(locks.living_claims(identity, state.clock_us))
     others = [
         (lease, held)
-        for lease, held in state.locks.living_claims(command.identity, state.clock_us)
+        for lease, held in (locks.claims.get(identity, {}) if _can_resume(state) else living).items()
         if lease != command.lease and (new.is_orphan or not held.is_orphan)
     ]
     changes.spend(_STEPS_PER_SPAN * sum(len(held.spans) for _, held in others))
     conflicts = Coverage(new.spans).conflicts_with
-    obstacles = [(lease, held) for lease, held in others if any(map(conflicts, held.spans))]
+    rivals = [lease for lease, held in others if any(map(conflicts, held.spans))]
+    obstacles = [(lease, living[lease]) for lease in rivals if lease in living]
     for lease, held in obstacles:
         if not held.is_wanted:
-            state.locks.put_claim(command.identity, lease, held._replace(is_wanted=True))
+            locks.put_claim(identity, lease, held._replace(is_wanted=True))
     if obstacles:
         raise Refused(LOCKED)
+    for lease in rivals:
+        locks.put_claim(identity, lease, None)

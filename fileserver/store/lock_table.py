@@ -3,8 +3,9 @@
 Theory of operation
     Locks aren't files, so they take no versions, and cause no events. The table is small enough to be copied at once.
 
-    A lease is dead from its deadline on, whether or not it is still in the table. Commands that may add something
-    first remove a few dead leases, so other changes pay nothing for expiry.
+    A lease is dead from its deadline on, whether or not it is still in the table. A dead lease obstructs nobody,
+    but its mount may come back and resume it. So its claims stay until another lease locks their ranges, or the table
+    needs the room. Before cluster version 4, each command that may add something first removes a few dead leases.
 
 Invariants
     Each claim has spans, and a lease in the table. Claims of living leases conflict only if one of them is an orphan.
@@ -37,6 +38,13 @@ class Lease(NamedTuple):
     user: Name
     """Empty for a client that hasn't signed in."""
     deadline_us: int
+    version: int = 0
+    """The store's version after the last renewal or transaction; 0 before cluster version 4."""
+
+    @property
+    def stored_fields(self) -> tuple[bytes | int, ...]:
+        """The fields for a snapshot. Servers of cluster version 3 know only two."""
+        return self if self.version else self[:2]
 
 
 class Held(NamedTuple):
@@ -75,14 +83,34 @@ class LockTable:
         claims = self.claims.get(identity, {})
         return ((lease, held) for lease, held in claims.items() if self.leases[lease].deadline_us > clock_us)
 
+    def claims_of(self, lease: bytes) -> dict[int, Held]:
+        """Return the claims of a lease, which must exist, by identity."""
+        return {identity: self.claims[identity][lease] for identity in self._identities[lease]}
+
     def has_room(self, user: Name, *, leases: int = 0, spans: int = 0) -> bool:
         """Return whether a user can add this much."""
         return (
             len(self.leases) + leases <= LEASES_MAX
             and self._spans + spans <= ALL_SPANS_MAX
-            and self._leases_of[user] + leases <= LEASES_MAX // USER_SHARE
+            and self._is_within_share(user, leases, spans)
+        )
+
+    def _is_within_share(self, user: Name, leases: int, spans: int) -> bool:
+        return (
+            self._leases_of[user] + leases <= LEASES_MAX // USER_SHARE
             and self._spans_of[user] + spans <= ALL_SPANS_MAX // USER_SHARE
         )
+
+    def make_room(self, user: Name, clock_us: int, *, leases: int = 0, spans: int = 0) -> None:
+        """Remove the dead leases without claims, and then the oldest dead ones until a user can add this much."""
+        dead = [lease for _, lease in self._deadlines.irange(maximum=(clock_us + 1,))]
+        for lease in sorted(dead, key=lambda each: bool(self._identities[each])):
+            if not self._identities[lease]:
+                self.remove_lease(lease)
+            elif self.has_room(user, leases=leases, spans=spans):
+                return
+            elif self.leases[lease].user == user or self._is_within_share(user, leases, spans):
+                self.remove_lease(lease)
 
     def put_lease(self, lease: bytes, new: Lease) -> None:
         """Add a lease, or give it another deadline."""
@@ -127,7 +155,7 @@ class LockTable:
             del self.claims[identity]
 
     def _count(self, lease: bytes, sign: int) -> None:
-        user, deadline_us = self.leases[lease]
+        user, deadline_us, version = self.leases[lease]
         self._leases_of[user] += sign
-        self.digest += sign * crc32(b"%b %b %d" % (lease, user, deadline_us))
+        self.digest += sign * (crc32(b"%b %b %d" % (lease, user, deadline_us)) + version)
         (self._deadlines.add if sign > 0 else self._deadlines.remove)((deadline_us, lease))

@@ -188,6 +188,8 @@ class Store(State):
         """Skip the versions that others may have given out, and begin a new history. 0 is an unknown date."""
         self.version = last_skipped_version(self.version, date_us)
         self.history.restart(self.version + 1)
+        for lease in [*self.locks.leases]:  # The skipped changes may have given the locks to others.
+            self.locks.remove_lease(lease)
 
     # Reads
 

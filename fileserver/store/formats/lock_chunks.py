@@ -22,7 +22,7 @@ def lock_chunks(locks: LockTable) -> Iterator[bytes]:
 
 
 def _chunks(leases: dict[bytes, Lease], claims: dict[int, dict[bytes, Held]]) -> Iterator[bytes]:
-    rows: list[tuple[object, ...]] = [(word, *lease) for word, lease in sorted(leases.items())]
+    rows: list[tuple[object, ...]] = [(word, *lease.stored_fields) for word, lease in sorted(leases.items())]
     for start in range(0, len(rows), _LEASES_PER_CHUNK):
         yield cbor2.dumps((LEASES, *rows[start : start + _LEASES_PER_CHUNK]))
     rows, spans = [], 0
@@ -40,7 +40,7 @@ def _chunks(leases: dict[bytes, Lease], claims: dict[int, dict[bytes, Held]]) ->
 def load_leases(locks: LockTable, rows: list[Any]) -> None:
     """Add the leases of a chunk. Raises BadSnapshot or TypeError."""
     for row in rows:
-        if [*map(type, row)] != [bytes, bytes, int] or row[0] in locks.leases:
+        if [*map(type, row)] not in ([bytes, bytes, int], [bytes, bytes, int, int]) or row[0] in locks.leases:
             raise BadSnapshot("a lease is invalid, or is there twice")
         locks.put_lease(row[0], Lease(*row[1:]))
 

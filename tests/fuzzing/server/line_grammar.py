@@ -75,6 +75,7 @@ _FIELDS: Final = {
     ),
     "identity": templates.VERSION,
     "lease": Field((b"one", b"two"), WORDS),
+    "former": Field((b"one", b"two"), WORDS),
     "is-new": Field((b"0", b"1", b"1"), NUMBERS),
     "spans_content": Field(
         (b"", b"s0-10", b"x5-6,c9-10"),

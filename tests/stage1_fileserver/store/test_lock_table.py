@@ -5,7 +5,7 @@ from __future__ import annotations
 import cbor2
 import pytest
 
-from fileserver.model.commands import Aborted, CheckLease, Proposal, SetLease, SetLocks
+from fileserver.model.commands import Aborted, CheckIdentity, CheckLease, Proposal, ResumeLease, SetLease, SetLocks
 from fileserver.model.errors import DENIED, IMPORTING, LEASE_LOST, LOCKED, Invalid, Reason
 from fileserver.model.file_locks import LEASE_SECONDS_MAX, SPANS_MAX, encode_spans
 from fileserver.store import lock_table
@@ -28,6 +28,8 @@ from tests.stage1_fileserver.store.store_commands import (
 )
 from tests.stage1_fileserver.store.test_users import add, change, remove, run_by
 
+AFTER_ONE_US = 15 * SECOND_US
+"""The fixture's first lease has expired, and its second one hasn't."""
 TOO_MANY = Invalid(Reason.TOO_MANY_LOCKS)
 MOST_SPANS = b",".join(b"s%d-%d" % (2 * at, 2 * at + 1) for at in range(SPANS_MAX))
 
@@ -38,6 +40,10 @@ def begin(lease: bytes, seconds: int = 10, prefix: bytes = b"") -> Proposal:
 
 def renew(lease: bytes, seconds: int = 10) -> Proposal:
     return propose(SetLease(b"", lease, seconds, is_new=False))
+
+
+def resume(former: bytes, lease: bytes = b"next", version: int = 0, seconds: int = 10) -> Proposal:
+    return propose(ResumeLease(b"", lease, seconds, former, version))
 
 
 def lock(lease: bytes, spans: bytes, name: bytes = b"d/a", identity: int = 1) -> Proposal:
@@ -124,11 +130,78 @@ def test_ending_all_leases_leaves_nothing_behind(store: Store) -> None:
     assert (store.locks.digest, [*store.snapshot()]) == (0, [*plain.snapshot()])
 
 
-def test_a_command_removes_only_some_of_what_has_expired(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_at_version_3_a_command_removes_some_of_what_has_expired(monkeypatch: pytest.MonkeyPatch) -> None:
+    store = Store()
+    store.upgrade(3)
+    run(store, write(b"d/a"), begin(b"one"), begin(b"two"), together(propose(CheckLease(b"one"))))
     monkeypatch.setattr(lock_table, "REMOVED_AT_ONCE", 3)
     run(store, *(begin(b"short-%d" % at, 1) for at in range(4)), lock(b"short-0", b"x0-1"))
     run(store, renew(b"one"), clock_us=SECOND_US)
     assert sorted(store.locks.leases) == [b"one", b"short-2", b"short-3", b"two"]
+    store.upgrade(4)
+    assert run(store, resume(b"short-3")) == [LEASE_LOST]
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "is_regained"),
+    [
+        ([renew(b"one"), write(b"other"), lock(b"two", b"s0-5,x9-10"), lock(b"two", b"")], True),
+        ([lock(b"two", b"x0-1"), lock(b"two", b"")], False),
+        ([write(b"d/a")], False),
+        ([delete(b"d/a")], False),
+        ([rename(b"d/a", b"d/b")], False),
+    ],
+)
+def test_an_expired_lease_gets_back_what_nobody_has_touched(
+    store: Store, meanwhile: list[Proposal], is_regained: bool
+) -> None:
+    run(store, write(b"b"), renew(b"one"), lock(b"one", b"s0-5"), lock(b"one", b"x0-1", b"b", 2))
+    run(store, *meanwhile, clock_us=AFTER_ONE_US)
+    store = restored(store.snapshot())
+    assert run(store, resume(b"one"), resume(b"one", b"again")) == [store.version, LEASE_LOST]
+    assert claims(store) == [(b"next", b"s0-5", False)] * is_regained
+    assert claims(store, identity=2) == [(b"next", b"x0-1", False)]
+
+
+@pytest.mark.parametrize("change", [rename(b"d/a", b"d/b"), delete(b"d/a")])
+def test_changes_under_a_lease_do_not_count_against_it(store: Store, change: Proposal) -> None:
+    run(store, lock(b"one", b"x0-1"), together(propose(CheckLease(b"one")), propose(CheckIdentity(b"d/a", 1)), change))
+    run(store, resume(b"one"), clock_us=AFTER_ONE_US)
+    assert claims(store) == [(b"next", b"x0-1", False)]
+
+
+def test_changes_before_the_last_contact_do_not_count(store: Store) -> None:
+    run(store, lock(b"one", b"x0-1"), rename(b"d/a", b"d/b"))
+    run(store, resume(b"one", version=store.version), clock_us=AFTER_ONE_US)
+    assert claims(store) == [(b"next", b"x0-1", False)]
+
+
+def test_resuming_a_living_lease_keeps_its_locks_and_stops_its_delayed_changes(store: Store) -> None:
+    run(store, lock(b"one", b"x0-1"), rename(b"d/a", b"d/b"), resume(b"one"))
+    assert claims(store) == [(b"next", b"x0-1", False)]
+    assert run(store, together(propose(CheckLease(b"one")), write(b"x"))) == [Aborted(LEASE_LOST, 0)]
+
+
+def test_only_its_user_resumes_a_lease_and_only_as_a_new_one(guarded: Store) -> None:
+    assert run_by(guarded, b"bob", resume(b"anna")) == [LEASE_LOST]
+    assert run_by(guarded, b"eve", propose(ResumeLease(b"d/", b"next", 10, b"eve", 0))) == [DENIED]
+    for bad in resume(b"anna", b"bob"), resume(b"anna", seconds=0):
+        assert run_by(guarded, b"anna", bad) == [Invalid(Reason.BAD_LEASE, (LEASE_SECONDS_MAX,))]
+
+
+def test_no_lease_survives_the_loss_of_a_majority(store: Store) -> None:
+    store.skip_versions()
+    assert run(store, renew(b"one"), resume(b"one")) == [LEASE_LOST] * 2
+
+
+def test_expired_leases_give_way_when_their_user_needs_room(guarded: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lock_table, "LEASES_MAX", 2 * lock_table.USER_SHARE)
+    run_by(guarded, b"bob", begin(b"later", 11))
+    for user, lease in (b"anna", b"anna"), (b"bob", b"bob"), (b"bob", b"later"):
+        run_by(guarded, user, lock(lease, b"s0-1"))
+    guarded.advance(AFTER_ONE_US)
+    assert run_by(guarded, b"bob", begin(b"third")) == [1]
+    assert sorted(guarded.locks.leases) == [b"anna", b"later", b"third"]
 
 
 @pytest.mark.parametrize(

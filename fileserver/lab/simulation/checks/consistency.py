@@ -30,6 +30,7 @@ from fileserver.lab.simulation.checks.blobs import BlobBytes, by_id, check_quota
 from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
+from fileserver.lab.simulation.checks.leases import LeasesModel
 from fileserver.lab.simulation.checks.model import (
     NEVER_WAS,
     Applied,
@@ -237,6 +238,7 @@ class ConsistencyChecker:
         """Go on at ``index`` after the version ``last``, with a new history."""
         self.applied_index = self.known_index = index
         self.model.skip_versions(index, last)
+        self.model.leases = LeasesModel()
         self.past.restart(index)
 
     def lessees(self) -> set[str]:

@@ -83,7 +83,7 @@ class LeasesModel:
     def check_store(self, server_id: int, store: Store) -> None:
         """Compare the living leases and claims of a server that has applied everything. Raises Violation."""
         locks = store.locks
-        leases = {word: lease for word, lease in locks.leases.items() if lease.deadline_us > store.clock_us}
+        leases = {word: lease[:2] for word, lease in locks.leases.items() if lease.deadline_us > store.clock_us}
         claims = {
             (identity, lease): ClaimState(held.spans, held.is_orphan, held.is_wanted)
             for identity in locks.claims

@@ -180,6 +180,7 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 def test_the_requests_below_are_all_there_are() -> None:
     others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas", b"put-object"
     others += (*FOR_MOUNTS, b"find", b"check-lease", b"locks")  # test_file_locks.py has the last three.
+    others += (b"resume-lease",)  # See test_lock_table.py.
     assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
