@@ -35,7 +35,7 @@ from fileserver.cli.fs_commands.files.content import takes_content
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
-from fileserver.cli.fs_commands.instants import AT, file_at
+from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, file_at, skipped_if_unknown
 from fileserver.cli.fs_commands.lazy_commands import LazyCommands
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal
@@ -196,16 +196,19 @@ EXPIRES = click.option(
 @NAME
 @click.option("--version", type=PlainNumber(), help="Print the file as it was at this version (see versions).")
 @AT
+@SKIP_UNKNOWN
 @FORCE
 @click.pass_context
-def read(context: click.Context, name: str, version: int | None, at: int | datetime | None, force: bool) -> None:
+def read(
+    context: click.Context, name: str, version: int | None, at: int | datetime | None, skips_unknown: bool, force: bool
+) -> None:
     """Print a file's content unchanged.
 
     On a terminal it is printed only if it is text, because control characters can disturb the terminal.
     """
     if version is not None and at is not None:
         raise click.UsageError("--version and --at can't be combined")
-    with connected(context) as client:
+    with connected(context) as client, skipped_if_unknown(skips_unknown):
         if at is not None:
             version = file_at(client, find_name(client, name), at).version
         _print_file(client, name, version, force)

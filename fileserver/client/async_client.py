@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, When, encode_content
+from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, When, encode_content, encode_prefix
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import AsyncDump
@@ -101,6 +101,15 @@ class AsyncClient(Operations):
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force)
         return await methods.await_in_thread(job.put, local, path)
 
+    async def revert_all(
+        self, prefix: bytes | str, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
+    ) -> int:
+        """Make the files with a prefix what they were then, as `Client.revert_all` does."""
+        from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
+
+        count, _ = await revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown)
+        return count
+
     async def get(
         self,
         path: bytes | str,
@@ -112,11 +121,12 @@ class AsyncClient(Operations):
         force: bool = False,
         all_links: bool = False,
         at: When | None = None,
+        skip_unknown: bool = False,
     ) -> Summary:
         """Download a file or folder as `Client.get` does. Cancelling this leaves no file half written."""
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
-        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links)
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
         return await methods.await_in_thread(job.get, path, local, at)
 
     def transaction(self) -> AsyncTransaction:

@@ -22,6 +22,7 @@ from fileserver.client.arguments import (
     ServerList,
     When,
     encode_content,
+    encode_prefix,
 )
 from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
@@ -292,18 +293,27 @@ class Client:
         after: bytes | str = b"",
         limit: int | None = None,
         at: When | None = None,
+        skip_unknown: bool = False,
     ) -> tuple[FileInfo, ...]:
         """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path.
 
         With ``recursive``, return all files below it, and no folders. ``after`` and ``limit`` are as for `list`.
         """
-        return run(self._core.dir(prefix, recursive=recursive, after=after, limit=limit, at=at))
+        return run(
+            self._core.dir(prefix, recursive=recursive, after=after, limit=limit, at=at, skip_unknown=skip_unknown)
+        )
 
     def list(
-        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None, at: When | None = None
+        self,
+        prefix: bytes | str = b"",
+        *,
+        after: bytes | str = b"",
+        limit: int | None = None,
+        at: When | None = None,
+        skip_unknown: bool = False,
     ) -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
-        return run(self._core.list(prefix, after=after, limit=limit, at=at))
+        return run(self._core.list(prefix, after=after, limit=limit, at=at, skip_unknown=skip_unknown))
 
     def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
         """Replace a file's content with the function's result for it, and return the new version.
@@ -331,6 +341,13 @@ class Client:
         """
         run(self._core.keep(prefix, days=days, versions=versions))
 
+    def leave_out(self, prefix: bytes | str) -> None:
+        """Keep no new versions of the files with a prefix, although a rule covers them. `stop_keeping` undoes this.
+
+        Raises NoSuchFileError if no rule covers them.
+        """
+        run(self._core.leave_out(prefix))
+
     def stop_keeping(self, prefix: bytes | str) -> None:
         """End the rule for a prefix. What it has kept stays within its limits. Raises NoSuchFileError."""
         run(self._core.stop_keeping(prefix))
@@ -343,16 +360,17 @@ class Client:
         """Return the versions of a file that can be read, and its deletions, newest first. Raises NoSuchFileError."""
         return run(self._core.versions(name, limit=limit))
 
-    def instant(self, name: bytes | str, at: When) -> Instant:
+    def instant(self, name: bytes | str, at: When, *, skip_unknown: bool = False) -> Instant:
         """Return the version and date that ``at`` stands for, for a file or a folder such as ``"photos/"``.
 
         ``at`` is a version, a datetime (in local time unless it has a zone), or a timedelta for an age. Pass the
         result's version as ``at`` to let several requests see the same instant.
 
         Raises:
-            UnknownPastError: no rule has kept all that existed then.
+            UnknownPastError: no rule has kept all that existed then. With ``skip_unknown``, the result for a folder
+                names these files instead, and `dir`, `list`, `get` and `revert_all` leave them out.
         """
-        return run(self._core.instant(name, at))
+        return run(self._core.instant(name, at, skip_unknown=skip_unknown))
 
     def revert(self, name: bytes | str, version: int) -> int:
         """Give a file the content and attributes of a kept version, and return its new version.
@@ -361,12 +379,17 @@ class Client:
         """
         return run(self._core.revert(name, version))
 
-    def revert_all(self, prefix: bytes | str, at: When) -> int:
+    def revert_all(
+        self, prefix: bytes | str, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
+    ) -> int:
         """Make the files with a prefix what they were then, at one instant, and return how many have changed.
 
         Newer files are deleted. Raises UnknownPastError, and BadRequestError if over 5,000 files have changed since.
+        If files are excluded or skipped, any number of others is reverted, in transactions of 500.
         """
-        return run(self._core.revert_all(prefix, at))
+        from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
+
+        return run(revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown))[0]
 
     def purge(self, name: bytes | str, version: int | None = None) -> int:
         """Remove a file's kept versions and deletions for good, or one of them, and return their number.
@@ -463,6 +486,7 @@ class Client:
         force: bool = False,
         all_links: bool = False,
         at: When | None = None,
+        skip_unknown: bool = False,
     ) -> Summary:
         """Download a file, or a folder's contents into a directory, as ``bin/fs get`` does. See `put`.
 
@@ -471,7 +495,7 @@ class Client:
         """
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
-        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links)
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
         return methods.run_in_thread(job.get, path, local, at)
 
     def transaction(self) -> Transaction:

@@ -11,6 +11,7 @@ from itertools import pairwise
 from fileserver.client.results import Instant, Summary
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
+from fileserver.model.keeping.kept import Unknown
 
 
 class ClientError(Exception):
@@ -105,6 +106,8 @@ class UnknownPastError(GoneError):
         self.args = message, version, known_since
         self.known_since = known_since
         """None if no rule keeps the versions of these files."""
+        self.unknown = Unknown()
+        """For a folder, the ``names`` and ``prefixes`` of the files that aren't known."""
 
     def __str__(self) -> str:
         return str(self.args[0])

@@ -36,7 +36,14 @@ from fileserver.client.core.messages import expect, files_in, rule_set_in, versi
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.local_file import Readable, Writable
-from fileserver.client.past import explaining_gaps, find_instant, is_folder_name, version_at
+from fileserver.client.past import (
+    explaining_gaps,
+    find_instant,
+    is_folder_name,
+    leave_out_command,
+    list_known,
+    version_at,
+)
 from fileserver.client.results import (
     File,
     FileInfo,
@@ -69,7 +76,6 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     Revert,
-    RevertAll,
     SetRule,
     Write,
 )
@@ -247,18 +253,25 @@ class Operations:
         after: bytes | str = b"",
         limit: int | None = None,
         at: When | None = None,
+        skip_unknown: bool = False,
     ) -> tuple[FileInfo, ...]:
         """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path."""
         query = ListFiles(encode_prefix(prefix), with_details=True, with_folders=not recursive)
-        return tuple(starmap(described, await self._list(query, after, limit, at)))
+        return tuple(starmap(described, await self._list(query, after, limit, at, skip_unknown)))
 
     async def list(
-        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None, at: When | None = None
+        self,
+        prefix: bytes | str = b"",
+        *,
+        after: bytes | str = b"",
+        limit: int | None = None,
+        at: When | None = None,
+        skip_unknown: bool = False,
     ) -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
         return tuple(
             ListedFile(name, file.version, file.size, file.deadline_us // MICROSECONDS)
-            for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit, at)
+            for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit, at, skip_unknown)
         )
 
     async def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
@@ -290,6 +303,12 @@ class Operations:
         """Make or replace the rule that keeps earlier versions of the files with a prefix."""
         await self.session.call(Proposal((keep_command(prefix, days, versions),)))
 
+    async def leave_out(self, prefix: bytes | str) -> None:
+        """Keep no new versions of the files with a prefix, although a rule covers them. Raises NoSuchFileError."""
+        encoded = encode_prefix(prefix)
+        rules = rule_set_in(await self.session.call(ListRules(encoded))).rules
+        await self.session.call(Proposal((leave_out_command(encoded, rules),)))
+
     async def stop_keeping(self, prefix: bytes | str) -> None:
         """End the rule for a prefix. What it has kept stays within its limits. Raises NoSuchFileError."""
         try:
@@ -307,20 +326,14 @@ class Operations:
         query = ListVersions(encode_name(name), None if limit is None else check_count("limit", limit))
         return tuple(map(versioned, versions_in(await self.session.call(query))))
 
-    async def instant(self, name: bytes | str, at: When) -> Instant:
+    async def instant(self, name: bytes | str, at: When, *, skip_unknown: bool = False) -> Instant:
         """Return the version and date that ``at`` stands for, for a file or a folder such as ``"photos/"``."""
         encoded = encode_prefix(name)
-        return await find_instant(self.session, encoded, at, is_prefix=is_folder_name(encoded))
+        return await find_instant(self.session, encoded, at, is_prefix=is_folder_name(encoded), partly=skip_unknown)
 
     async def revert(self, name: bytes | str, version: int) -> int:
         """Give a file the content and attributes of a kept version, and return its new version."""
         return await self._change(Revert(encode_name(name), check_version(version)))
-
-    async def revert_all(self, prefix: bytes | str, at: When) -> int:
-        """Make the files with a prefix what they were then, at one instant, and return how many have changed."""
-        encoded = encode_prefix(prefix)
-        async with explaining_gaps(self.session, encoded, is_prefix=True):
-            return await self._change(RevertAll(encoded, await version_at(self.session, encoded, at, is_prefix=True)))
 
     async def purge(self, name: bytes | str, version: int | None = None) -> int:
         """Remove a file's kept versions and deletions for good, or one of them, and return their number."""
@@ -357,25 +370,28 @@ class Operations:
         await self.session.call(Compare(encode_client(checkpoint), digest.encode()))
 
     async def _list(
-        self, query: ListFiles, after: bytes | str, limit: int | None, at: When | None
+        self, query: ListFiles, after: bytes | str, limit: int | None, at: When | None, skips_unknown: bool
     ) -> Sequence[tuple[bytes, files.File]]:
         start, limit = encode_prefix(after), None if limit is None else check_count("limit", limit)
         # A server begins with the name ``start`` itself, so one more file may be needed.
         query = replace(query, start=start, limit=limit and min(limit + bool(start), VERSION_MAX))
         if at is None:
-            listing = await self.session.call(query)
+            listed = files_in(await self.session.call(query))
+        elif skips_unknown:
+            instant = await find_instant(self.session, query.prefix, at, is_prefix=True, partly=True)
+            listed = await list_known(self.session, query, instant.version)
         else:
-            async with explaining_gaps(self.session, query.prefix, is_prefix=True):
+            async with explaining_gaps(self.session, query.prefix, at, is_prefix=True):
                 version = await version_at(self.session, query.prefix, at, is_prefix=True)
-                listing = await self.session.call(replace(query, at=version, with_details=True))
-        return [each for each in files_in(listing) if each[0] != start][:limit]
+                listed = files_in(await self.session.call(replace(query, at=version, with_details=True)))
+        return [each for each in listed if each[0] != start][:limit]
 
     @asynccontextmanager
     async def _file_at(self, name: bytes, at: When, version: int | None = None) -> AsyncIterator[At]:
         """Yield what a query about a file has in place of a version, and explain a GoneError of the block."""
         if version is not None:
             raise ValueError("pass either version or at, not both")
-        async with explaining_gaps(self.session, name, is_prefix=False):
+        async with explaining_gaps(self.session, name, at, is_prefix=False):
             yield At(await version_at(self.session, name, at, is_prefix=False))
 
     async def _purge(self, command: Purge) -> int:

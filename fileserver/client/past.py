@@ -3,24 +3,35 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from fileserver.client.arguments import When, check_when
-from fileserver.client.core.messages import expect, files_in, rule_set_in
-from fileserver.client.core.session import Session
-from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, UnknownPastError
+from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in
+from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError, UnknownPastError
 from fileserver.client.results import Instant
 from fileserver.model.answers import FoundInstant
-from fileserver.model.files import Name
-from fileserver.model.keeping.kept import At
+from fileserver.model.commands import SetRule
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import FindInstant, Info, ListFiles, ListRules
+from fileserver.model.values import replace
 from fileserver.protocol.details import date_of
+from fileserver.protocol.requests import Request
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+NAMED_MAX: Final = 10
+"""How many unknown files the text of an error names."""
+
+
+class Caller(Protocol):
+    """A session of the client or of the gateway."""
+
+    def call(self, request: Request, /) -> Awaitable[Reply]:
+        """Return the reply to a request."""
 
 
 class Located(NamedTuple):
@@ -37,60 +48,157 @@ def is_folder_name(name: Name) -> bool:
     return not name or name.endswith(b"/")
 
 
-async def find_instant(session: Session, name: Name, at: When, *, is_prefix: bool) -> Instant:
-    """Return the last change of a file or prefix up to a version or a date. Raises UnknownPastError."""
-    async with explaining_gaps(session, name, is_prefix=is_prefix):
-        return await _ask(session, name, check_when(at), is_prefix=is_prefix)
+async def find_instant(session: Caller, name: Name, at: When, *, is_prefix: bool, partly: bool = False) -> Instant:
+    """Return the last change of a file or prefix up to a version or a date.
+
+    Raises UnknownPastError. With ``partly``, the result names the unknown files of a prefix instead.
+    """
+    when = check_when(at)
+    async with explaining_gaps(session, name, when, is_prefix=is_prefix):
+        try:
+            return await _ask(session, name, when, is_prefix=is_prefix)
+        except GoneError:
+            if partly and is_prefix and (instant := await _ask_partly(session, name, when)):
+                return instant
+            raise
 
 
-async def version_at(session: Session, name: Name, at: When, *, is_prefix: bool) -> int:
+async def version_at(session: Caller, name: Name, at: When, *, is_prefix: bool) -> int:
     """Return the version to send for an instant. Only a date takes a request."""
     when = check_when(at)
     return when if isinstance(when, int) else (await find_instant(session, name, when, is_prefix=is_prefix)).version
 
 
-async def _ask(session: Session, name: Name, when: int | datetime, *, is_prefix: bool) -> Instant:
+async def _ask(session: Caller, name: Name, when: int | datetime, *, is_prefix: bool, partly: bool = False) -> Instant:
     number = when if isinstance(when, int) else max((when - _EPOCH) // timedelta(microseconds=1), 0)
-    reply = await session.call(FindInstant(number, isinstance(when, datetime), is_prefix, name))
-    version, date_us = expect(FoundInstant, reply).instant
-    return Instant(version, date_of(date_us))
+    query = FindInstant(Partly(number) if partly else number, isinstance(when, datetime), is_prefix, name)
+    found = expect(FoundInstant, await session.call(query))
+    return Instant(found.instant.version, date_of(found.instant.date_us), found.unknown or Unknown())
+
+
+async def _ask_partly(session: Caller, prefix: Name, when: int | datetime) -> Instant | None:
+    """Return None if no part is known, or the server is of release 0.4.0 and can't tell."""
+    with suppress(BadRequestError, GoneError):
+        return await _ask(session, prefix, when, is_prefix=True, partly=True)
+    return None
+
+
+async def list_known(session: Caller, query: ListFiles, version: int) -> list[tuple[Name, File]]:
+    """List the files that are known at a version. Call `check_known` afterwards, since versions can go at any time."""
+    async with explaining_gaps(session, query.prefix, version, is_prefix=True):
+        try:
+            return files_in(await session.call(replace(query, at=version, with_details=True)))
+        except GoneError:
+            with suppress(BadRequestError):  # Release 0.4.0 lists all or nothing.
+                return files_in(await session.call(replace(query, at=Partly(version), with_details=True)))
+            raise
+
+
+async def check_known(
+    session: Caller, prefix: Name, version: int, is_excluded: Callable[[Name], bool] = lambda _: False, *, skips: bool
+) -> Unknown:
+    """Return the unknown files that aren't excluded. Unless the caller skips them, raise UnknownPastError for any.
+
+    For a folder, ``is_excluded`` tells whether all of its files are.
+    """
+    try:
+        await _ask(session, prefix, version, is_prefix=True)
+    except GoneError as error:
+        instant = await _ask_partly(session, prefix, version)
+        names, prefixes = instant.unknown if instant else Unknown()
+        unknown = Unknown(
+            tuple(name for name in names if not is_excluded(name)),
+            tuple(each for each in prefixes if not is_excluded(each[: each.rfind(b"/") + 1])),
+        )
+        if instant is None or (unknown and not skips):
+            raise await _explained(session, prefix, error, unknown, is_prefix=True) from None
+        return unknown
+    return Unknown()
+
+
+def unknown_texts(unknown: Unknown) -> list[str]:
+    """Describe each unknown file, and each prefix that may have more of them."""
+    others = (f"perhaps files in {each.decode('utf-8', 'replace') or 'any folder'}" for each in unknown.prefixes)
+    return [*(name.decode() for name in unknown.names), *others]
+
+
+def skipping_notes(unknown: Unknown) -> list[str]:
+    """Return a line for each unknown file that a command leaves alone."""
+    return [f"skipped, because the state at that instant isn't known: {text}" for text in unknown_texts(unknown)]
 
 
 @asynccontextmanager
-async def explaining_gaps(session: Session, name: Name, *, is_prefix: bool) -> AsyncIterator[None]:
-    """Turn a GoneError of the block into an UnknownPastError, which says from when on the past is known."""
+async def explaining_gaps(session: Caller, name: Name, at: When, *, is_prefix: bool) -> AsyncIterator[None]:
+    """Turn a GoneError of the block into an UnknownPastError, which says what isn't known, and until when."""
     try:
         yield
     except UnknownPastError:
         raise
     except GoneError as error:
-        subject = name.decode("utf-8", "replace") or "the top folder"
-        if await has_rule(session, name):
-            since = Instant(error.version, None)
-            with suppress(GoneError):  # More versions may have been removed in the meantime.
-                since = await _ask(session, name, error.version, is_prefix=is_prefix)
-            text = f"{subject} is completely known only from {since} on: choose that or a later instant"
-            explained = UnknownPastError(text, error.version, since)
-        else:
-            folder = name if is_prefix else name[: name.rfind(b"/") + 1] or name
-            command = f"bin/fs keep {shlex.quote(folder.decode('utf-8', 'replace'))} --days 30"
-            text = (
-                f"no rule keeps the versions of {subject}, so it is known only as it is now, from version "
-                f"{error.version} on; to keep them in future, run {command}"
-            )
-            explained = UnknownPastError(text, error.version, None)
-        explained.error, explained.name = error.error, name.decode("utf-8", "replace")
-        raise explained from None
+        instant = await _ask_partly(session, name, check_when(at)) if is_prefix else None
+        unknown = instant.unknown if instant else Unknown()
+        raise await _explained(session, name, error, unknown, is_prefix=is_prefix) from None
 
 
-async def has_rule(session: Session, name: Name) -> bool:
+async def _explained(
+    session: Caller, name: Name, error: GoneError, unknown: Unknown, *, is_prefix: bool
+) -> UnknownPastError:
+    subject, since = name.decode("utf-8", "replace") or "the top folder", None
+    if await has_rule(session, name):
+        since = Instant(error.version, None)
+        with suppress(GoneError):  # More versions may have been removed in the meantime.
+            since = await _ask(session, name, error.version, is_prefix=is_prefix)
+        text = f"{subject} is completely known only from {since} on: choose that or a later instant"
+        if texts := unknown_texts(unknown):
+            more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
+            text += f", or use --skip-unknown to leave out what isn't known: {', '.join(texts[:NAMED_MAX])}{more}"
+    else:
+        folder = name if is_prefix else name[: name.rfind(b"/") + 1] or name
+        command = f"bin/fs keep {shlex.quote(folder.decode('utf-8', 'replace'))} --days 30"
+        text = (
+            f"no rule keeps the versions of {subject}, so it is known only as it is now, from version "
+            f"{error.version} on; to keep them in future, run {command}"
+        )
+    explained = UnknownPastError(text, error.version, since)
+    explained.error, explained.name, explained.unknown = error.error, name.decode("utf-8", "replace"), unknown
+    return explained
+
+
+async def has_rule(session: Caller, name: Name) -> bool:
     """Return whether a rule covers a name or prefix, even one that has ended."""
     return any(name.startswith(rule.prefix) for rule in rule_set_in(await session.call(ListRules(name))).rules)
 
 
-async def locate(session: Session, name: Name, at: When, *, prefers_folder: bool) -> Located:
-    """Find out whether a name was a file or a folder at an instant. Raises UnknownPastError and DeniedError."""
-    when, names = check_when(at), [name]
+def leave_out_command(prefix: Name, rules: Sequence[KeepRule]) -> SetRule:
+    """Return the command that suspends keeping for a prefix. Raises NoSuchFileError if no rule covers the prefix."""
+    covering = [rule for rule in rules if prefix.startswith(rule.prefix)]
+    if not (in_force := max((rule for rule in covering if rule.state is not RuleState.ENDED), default=None)):
+        raise NoSuchFileError(f"no rule covers {prefix.decode('utf-8', 'replace')!r}, so nothing is kept there")
+    # No version may go sooner than before. Ended rules still limit what they have kept.
+    limits = [(rule.age_us, rule.versions) for rule in covering if rule >= in_force]
+    age_us, versions = (max(each) if all(each) else 0 for each in zip(*limits, strict=True))
+    # Without any limit, the markers of deletions would pile up.
+    return SetRule(prefix, int(RuleState.SUSPENDED), age_us if age_us or versions else AGE_US_MAX, versions)
+
+
+async def locate(session: Caller, name: Name, at: When, *, prefers_folder: bool, skips_unknown: bool) -> Located:
+    """Find out whether a name was a file or a folder at an instant. Raises UnknownPastError and DeniedError.
+
+    A folder may be only partly known, so use `list_known` and `check_known` for its files.
+    """
+    when, folder = check_when(at), name if is_folder_name(name) else name + b"/"
+    try:
+        return await _locate_known(session, name, when, prefers_folder=prefers_folder)
+    except UnknownPastError as error:
+        if (error.known_since or skips_unknown) and (instant := await _ask_partly(session, folder, when)):
+            has_files = bool(await list_known(session, ListFiles(folder, limit=1), instant.version))
+            if has_files or instant.unknown.names or folder == name:
+                return Located(folder, instant, existed=has_files or bool(instant.unknown))
+        raise
+
+
+async def _locate_known(session: Caller, name: Name, when: int | datetime, *, prefers_folder: bool) -> Located:
+    names = [name]
     if not is_folder_name(name) and not is_too_long(name + b"/"):
         names.insert(0 if prefers_folder else 1, name + b"/")
     absent: list[Located] = []
@@ -118,8 +226,8 @@ async def locate(session: Session, name: Name, at: When, *, prefers_folder: bool
     raise (unruled or others)[0]
 
 
-async def _existed(session: Session, name: Name, version: int) -> bool:
-    async with explaining_gaps(session, name, is_prefix=is_folder_name(name)):
+async def _existed(session: Caller, name: Name, version: int) -> bool:
+    async with explaining_gaps(session, name, version, is_prefix=is_folder_name(name)):
         if is_folder_name(name):
             return bool(files_in(await session.call(ListFiles(name, limit=1, with_details=True, at=version))))
         with suppress(NoSuchFileError):

@@ -11,7 +11,7 @@ from fileserver.model import files
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS
-from fileserver.model.keeping.kept import DAY_US, KeepRule, Version, VersionKind
+from fileserver.model.keeping.kept import KeepRule, Unknown, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.values import frozen
 from fileserver.protocol.details import date_of
@@ -134,7 +134,7 @@ class Rule:
 
     prefix: bytes
     state: str
-    """``keeping``; ``suspended`` through S3; or ``ended``, while the rule still has versions."""
+    """``keeping``; ``suspended`` through `Client.leave_out` or S3; or ``ended``, while the rule still has versions."""
     days: float | None
     versions: int | None
     kept_versions: int
@@ -149,6 +149,8 @@ class Instant:
     version: int
     date: datetime | None
     """When the last of these files had been changed, or their rule made, in UTC."""
+    unknown: Unknown = attrs.field(factory=Unknown, repr=False)
+    """The ``names`` and ``prefixes`` of the files that ``skip_unknown`` leaves out."""
 
     def __str__(self) -> str:
         return f"version {self.version}" + (f" ({local_date(self.date)})" if self.date else "")
@@ -216,7 +218,7 @@ def versioned(version: Version) -> FileVersion:
 
 def ruled(rule: KeepRule) -> Rule:
     """Return the result for a rule in a reply."""
-    days, state = rule.age_us / DAY_US or None, rule.state.name.lower()
+    days, state = rule.days, rule.state.name.lower()
     return Rule(rule.prefix, state, days, rule.versions or None, rule.kept_versions, rule.kept_bytes)
 
 

@@ -8,8 +8,9 @@ from contextlib import contextmanager
 from typing import Final
 
 from fileserver import client as library
-from fileserver.cli.common import fail
+from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.spelling import shown
+from fileserver.client.past import NAMED_MAX, unknown_texts
 from fileserver.host.programs import as_typed
 from raftnode.network.tls.files import CertificateError
 
@@ -42,5 +43,9 @@ def explained_errors() -> Iterator[None]:
     except CertificateError as error:
         fail(f"--{error.key}: {error}")
     except library.ClientError as error:
+        if isinstance(error, library.UnknownPastError) and error.known_since:
+            texts = unknown_texts(error.unknown)
+            for text in texts if len(texts) > NAMED_MAX else ():
+                warn(shown(f"not known at that instant: {text}", sys.stderr))
         status = next(EXIT_STATUS[kind] for kind in type(error).__mro__ if kind in EXIT_STATUS)
         fail(shown(str(error), sys.stderr), status)

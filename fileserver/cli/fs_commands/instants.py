@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any, Final
 
 import click
 
 from fileserver.cli.common import warn
+from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.units import seconds_in
-from fileserver.client import Client, FileInfo, Instant, NoSuchFileError
+from fileserver.client import Client, FileInfo, Instant, NoSuchFileError, UnknownPastError
 from fileserver.client.arguments import check_when
+from fileserver.client.past import skipping_notes
 from fileserver.model.files import MAX_EXPTIME_SECONDS
+from fileserver.model.keeping.kept import Unknown
 
 _DATE: Final = (
     r"(?P<day>\d{4}-\d\d-\d\d|\d{8})"
@@ -75,9 +81,42 @@ AT: Final = click.option(
     "--at",
     type=_When(),
     metavar="WHEN",
+    is_eager=True,  # --skip-unknown looks at it.
     help="An instant of the past (see keep): a version, a date such as '2026-05-04 09:00', which is in local time "
     "unless it names a zone, or an age such as 2h.",
 )
+
+
+def _require_at(context: click.Context, _: click.Parameter, skips_unknown: bool) -> bool:
+    if skips_unknown and not isinstance(context.params.get("at"), int | datetime):
+        raise click.UsageError("--skip-unknown needs --at")
+    return skips_unknown
+
+
+SKIP_UNKNOWN: Final = click.option(
+    "--skip-unknown",
+    "skips_unknown",
+    is_flag=True,
+    callback=_require_at,
+    help="With --at: name the files whose state at that instant isn't known, leave them alone, and do the rest.",
+)
+
+
+@contextmanager
+def skipped_if_unknown(skips_unknown: bool) -> Iterator[None]:
+    """Under ``--skip-unknown``, end the block with a note if nothing of its file or folder is known."""
+    try:
+        yield
+    except UnknownPastError as error:
+        if not skips_unknown:
+            raise
+        warn(shown(f"skipped: {error}", sys.stderr))
+
+
+def report_skipped(unknown: Unknown) -> None:
+    """Name the files that ``--skip-unknown`` leaves alone."""
+    for note in skipping_notes(unknown):
+        warn(shown(note, sys.stderr))
 
 
 def announce(instant: Instant) -> None:

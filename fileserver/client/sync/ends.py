@@ -12,7 +12,7 @@ from typing import NamedTuple
 import attrs
 
 from fileserver.client.arguments import When, check_when
-from fileserver.client.errors import BadRequestError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, NoSuchFileError, UnknownPastError
 from fileserver.client.sync.local import Directory
 from fileserver.client.sync.parallel import gathered
 from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of, parent_of
@@ -70,9 +70,8 @@ async def transfers_to_get(
     at: When | None = None,
 ) -> list[Transfer]:
     """Return what ``get`` does. Missing sources are reported, unless all are missing."""
-    return await _transfers(
-        client, [await _get_ends(client, sources, local, report, follows=follows, at=at)], report, rules
-    )
+    ends = await _get_ends(client, sources, local, report, rules, follows=follows, at=at)
+    return [] if ends is None else await _transfers(client, [ends], report, rules)
 
 
 async def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rules: Rules) -> list[Transfer]:
@@ -146,14 +145,36 @@ async def _check_folders(client: Remote, path: bytes) -> None:
 
 
 async def _get_ends(
-    client: Remote, arguments: Sequence[bytes], local: bytes | None, report: Report, *, follows: bool, at: When | None
-) -> _Ends:
+    client: Remote,
+    arguments: Sequence[bytes],
+    local: bytes | None,
+    report: Report,
+    rules: Rules,
+    *,
+    follows: bool,
+    at: When | None,
+) -> _Ends | None:
+    """Return None if all sources are skipped as unknown."""
+    skipped: set[bytes] = set()
     when = None if at is None else check_when(at)
 
     async def find(argument: bytes) -> bytes | None:
         """An argument is a path, or else the name that another command has printed."""
         for path in dict.fromkeys((argument, path_of(argument))):
-            if (found := await (_found(client, path) if when is None else client.go_back(path, when))) is not None:
+            try:
+                found = await (
+                    _found(client, path)
+                    if when is None
+                    else client.go_back(path, when, skips_unknown=rules.skips_unknown)
+                )
+            except UnknownPastError as error:
+                if rules.skips_unknown:
+                    report.warn(f"skipped: {error}")
+                elif len(arguments) == 1 or last_of(path) not in rules.exclusions:
+                    raise
+                skipped.add(argument)
+                return None
+            if found is not None:
                 return found
         if when is not None:
             return None
@@ -165,7 +186,9 @@ async def _get_ends(
 
     for argument in arguments:
         _check_utf8(argument)
-    found = await gathered(find, arguments)
+    found = {argument: path for argument, path in (await gathered(find, arguments)).items() if argument not in skipped}
+    if not found:
+        return None
     paths = [*dict.fromkeys(path for path in found.values() if path is not None)]
     for missing in (argument for argument, path in found.items() if path is None):
         if follows or not paths:
@@ -174,7 +197,12 @@ async def _get_ends(
                 hint = f" at {client.shown_instant}"
             raise NoSuchFileError(f"there is no such file or folder: {missing.decode()}{hint}")
         report.failed(missing, "there is no such file or folder")
-    if len(arguments) > 1 and local is not None:
+    return _local_ends(paths, local, are_several=len(arguments) > 1)
+
+
+def _local_ends(paths: Sequence[bytes], local: bytes | None, *, are_several: bool) -> _Ends:
+    """Return where ``get`` puts the sources that it has found."""
+    if are_several and local is not None:
         if exists(local) and not isdir(local):
             raise UsageError(f"with several sources, LOCAL must be a directory, and {os.fsdecode(local)} isn't")
         _check_names(map(last_of, paths))

@@ -26,6 +26,8 @@ _TOKEN: Final = re.compile(
 )
 _WILDCARDS: Final = {"directories": "(?:.+/)?", "everything": ".+", "any": "[^/]*", "one": "[^/]"}
 _MEMBER: Final = re.compile(r"\[:([a-z]+):\]|\\?(.)(?:-\\?(.))?", re.DOTALL)
+_ANY_NAME: Final = b"\0" * 99
+"""No pattern can spell this name, so it stands for all that a wildcard matches."""
 _CLASSES: Final = {
     "alnum": "0-9A-Za-z",
     "alpha": "A-Za-z",
@@ -63,6 +65,11 @@ class Exclusions:
         if (is_excluded := self._directories.get(path)) is None:
             is_excluded = self._is_in_excluded_directory(path) or self._matches(path)
         return is_excluded
+
+    def covers(self, path: bytes) -> bool:
+        """Return whether a path is excluded, or anything that a directory could contain, as with ``cache/*``."""
+        is_final = all(rule.excludes for rule in self._rules)
+        return path in self or (path.endswith(b"/") and is_final and path + _ANY_NAME in self)
 
     def _is_in_excluded_directory(self, path: bytes) -> bool:
         unknown = []

@@ -34,6 +34,7 @@ from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.target import Replacement, Target, Unrepresentable
 from fileserver.client.sync.transfer import Transfer
 from fileserver.model.files import Name
+from fileserver.model.keeping.kept import Unknown
 from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
 from fileserver.model.names import name_of
 
@@ -80,11 +81,15 @@ class Get:
         partial = await self._partly_readable()
         listed = await self._transfer.remote_files()
         partial |= await self._partly_readable()  # A permission may have been given or taken in the meantime.
-        await self._check_sources(listed)
+        unknown = Unknown()
+        if (instant := self._transfer.client.shown_instant) is None:
+            await self._check_sources(listed)
+        else:
+            unknown = await self._transfer.unknown_files(instant.version)
         self._known = {path: pair for path, pair in self._known.items() if path in listed}
         attempt = _Attempt(self._transfer, self.target, self._known)
         try:
-            await attempt.run(listed, partial)
+            await attempt.run(listed, partial, unknown)
         finally:
             self.has_changed |= attempt.has_changed
             self.target.tidy()
@@ -153,7 +158,7 @@ class _Attempt:
         self._links: Final[dict[bytes, bytes]] = {}
         """The targets of links that are yet to be made."""
 
-    async def run(self, listed: dict[bytes, RemoteFile], partial: set[bytes]) -> None:
+    async def run(self, listed: dict[bytes, RemoteFile], partial: set[bytes], unknown: Unknown) -> None:
         transfer = self._transfer
         # A folder exists even if all of its files are excluded.
         listed = dict.fromkeys(parents_of(filter(transfer.is_excluded, listed)) - {b""}, _BARE_FOLDER) | listed
@@ -163,7 +168,7 @@ class _Attempt:
         if b"" not in transfer.roots:
             directories.discard(b"")
         wanted = self._remote.keys() | directories
-        protected = self._scan()
+        protected = self._scan(unknown)
         self._adopt_spellings(wanted)
         extra = [path for path in self._local if path and path not in wanted and path not in protected]
         for root in sorted(partial.intersection(map(transfer.root_of, extra))):
@@ -226,7 +231,7 @@ class _Attempt:
             return f"it is a symbolic link, but its target has {file.size_bytes:,} bytes"
         return None
 
-    def _scan(self) -> set[bytes]:
+    def _scan(self, unknown: Unknown) -> set[bytes]:
         """List the local files, and return those that mustn't be deleted."""
         transfer = self._transfer
         tree = transfer.local_files()
@@ -238,6 +243,10 @@ class _Attempt:
                 transfer.report.failed(path, reason_for(error))
         self._local = tree.files
         kept = tree.excluded | tree.errors.keys()
+        if unknown:
+            named = set(unknown.names)
+            names = ((path, name_of(transfer.remote_path(path))) for path in tree.files if path)
+            kept |= {path for path, name in names if name in named or name.startswith(unknown.prefixes)}
         return kept | parents_of(kept)
 
     def _adopt_spellings(self, wanted: Collection[bytes]) -> None:

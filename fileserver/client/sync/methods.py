@@ -40,10 +40,11 @@ class Job:
         dry_run: bool,
         force: bool,
         all_links: bool = False,
+        skip_unknown: bool = False,
     ) -> None:
         exclusions = Exclusions([exclude] if isinstance(exclude, str) else exclude)
         self._options: Final = options
-        self._rules: Final = Rules(delete, dry_run, force, all_links, exclusions)
+        self._rules: Final = Rules(delete, dry_run, force, all_links, exclusions, skip_unknown)
         self._summary: Final = Summary()
         self._paths_of: Callable[[bytes], tuple[bytes, bytes]] = lambda path: (path, path)
 
@@ -62,10 +63,10 @@ class Job:
         """Download a file or folder."""
         source, target = _remote(path), None if local is None else _local(local)
         async with Remote.connected(self._options) as client:
-            (transfer,) = await transfers_to_get(client, [source], target, self, self._rules, follows=False, at=at)
-            self._paths_of = partial(transfer.whole_paths, is_put=False)
-            with closing(transfer.directory):
-                await Get(transfer, follows=False).run()
+            for transfer in await transfers_to_get(client, [source], target, self, self._rules, follows=False, at=at):
+                self._paths_of = partial(transfer.whole_paths, is_put=False)
+                with closing(transfer.directory):
+                    await Get(transfer, follows=False).run()
         return self._result()
 
     def _result(self) -> Summary:

@@ -12,7 +12,7 @@ from fileserver.client.arguments import attributes_command
 from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError, VersionError
 from fileserver.client.operations import Operations
 from fileserver.client.options import Options
-from fileserver.client.past import explaining_gaps, locate
+from fileserver.client.past import list_known, locate
 from fileserver.client.results import Instant
 from fileserver.client.session import expect, files_in
 from fileserver.client.sync.checksums import Checksum, checksum_in
@@ -32,7 +32,6 @@ from fileserver.model.metadata import (
 )
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles, Stat
-from fileserver.model.values import replace
 from fileserver.model.versions import REAL_FILES_SINCE
 
 
@@ -97,8 +96,7 @@ class Remote(Operations):
         if self.shown_instant is None:
             files = files_in(await self.session.call(query))
         else:
-            async with explaining_gaps(self.session, query.prefix, is_prefix=True):
-                files = files_in(await self.session.call(replace(query, at=self.shown_instant.version)))
+            files = await list_known(self.session, query, self.shown_instant.version)
         return {path_of(name)[len(folder) :]: _described(name, file) for name, file in files}
 
     async def find(self, path: bytes) -> RemoteFile | None:
@@ -132,11 +130,11 @@ class Remote(Operations):
             return False
         return True
 
-    async def go_back(self, path: bytes, at: int | datetime) -> bytes | None:
+    async def go_back(self, path: bytes, at: int | datetime, *, skips_unknown: bool) -> bytes | None:
         """Show an instant of the past from now on. Return the file that had a path then, or else the folder."""
         if is_too_long(name := _name_of_prefix(path)):
             return None
-        found = await locate(self.session, name, at, prefers_folder=False)
+        found = await locate(self.session, name, at, prefers_folder=False, skips_unknown=skips_unknown)
         # A date stands for each source's last change. The latest of those shows all sources as they were at that date.
         if self.shown_instant is None or self.shown_instant.version < found.instant.version:
             self.shown_instant = found.instant

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 
 import attrs
 
+from fileserver.client.past import check_known, skipping_notes
 from fileserver.client.sync.exclusions import Exclusions
 from fileserver.client.sync.local import Directory, Tree
 from fileserver.client.sync.parallel import gathered
 from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, last_of
 from fileserver.client.sync.remote import Remote, RemoteFile
 from fileserver.client.sync.report import Report
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import Unknown
+from fileserver.model.names import name_of, path_of
 
 
 @attrs.frozen
@@ -23,6 +28,7 @@ class Rules:
     is_forced: bool = False
     allows_all_links: bool = False
     exclusions: Exclusions = attrs.Factory(Exclusions)
+    skips_unknown: bool = False
 
 
 @attrs.frozen
@@ -59,10 +65,14 @@ class Transfer:
         return b"" if b"" in self.roots else path[: path.find(b"/") + 1] or path
 
     def is_excluded(self, path: bytes) -> bool:
-        """Return whether a path is left alone. Patterns see a root under its name in the cluster."""
+        """Return whether a path is left alone."""
+        return self._for_patterns(path) in self.rules.exclusions
+
+    def _for_patterns(self, path: bytes) -> bytes:
+        """Patterns see a root under its name in the cluster."""
         if (root := self.root_of(path)) and root in self.roots:
             path = last_of(self.roots[root]) + path[len(root.removesuffix(b"/")) :]
-        return path in self.rules.exclusions
+        return path
 
     def local_files(self) -> Tree:
         """List the local side."""
@@ -78,3 +88,18 @@ class Transfer:
             return {} if file is None else {root: file}
 
         return {path: file for files in (await gathered(listed, self.roots)).values() for path, file in files.items()}
+
+    async def unknown_files(self, version: int) -> Unknown:
+        """Report and return what `remote_files` has left out of the past. Raises UnknownPastError."""
+
+        def is_excluded(root: bytes, name: Name) -> bool:
+            return self.rules.exclusions.covers(self._for_patterns(root + path_of(name)[len(self.roots[root]) :]))
+
+        unknown, session, skips = Unknown(), self.client.session, self.rules.skips_unknown
+        for root in filter(is_directory, self.roots):
+            folder = self.roots[root] and name_of(self.roots[root])
+            names, prefixes = await check_known(session, folder, version, partial(is_excluded, root), skips=skips)
+            unknown = Unknown(unknown.names + names, unknown.prefixes + prefixes)
+        for note in skipping_notes(unknown):
+            self.report.warn(note)
+        return unknown

@@ -99,6 +99,11 @@ class KeepRule(NamedTuple):
     """With `kept_bytes`, what is kept under the prefix. Only answers to `ListRules` have these."""
     kept_bytes: int = 0
 
+    @property
+    def days(self) -> float | None:
+        """How long a version stays; None for ever, which is also what the highest age amounts to."""
+        return self.age_us / DAY_US if 0 < self.age_us < AGE_US_MAX else None
+
 
 def rule_in_force(by_prefix: Mapping[Name, KeepRule], lengths: Iterable[int], name: Name) -> KeepRule | None:
     """Return the rule for the next change of a file. It has ended only if all of the file's rules have.

@@ -36,10 +36,17 @@ from fileserver.protocol.details import format_date
 @click.option("--days", type=float, metavar="N", help="Remove a version N days after it was replaced; 0.5 is 12 hours.")
 @click.option("--versions", type=int, metavar="N", help="Keep at most N earlier versions of each file.")
 @click.option("--off", "is_off", is_flag=True, help="End the rule. What it has kept stays within its limits.")
+@click.option("--leave-out", "is_left_out", is_flag=True, help="Keep nothing new here, in spite of a wider rule.")
 @JSON
 @click.pass_context
 def keep(
-    context: click.Context, prefix: str | None, days: float | None, versions: int | None, is_off: bool, as_json: bool
+    context: click.Context,
+    prefix: str | None,
+    days: float | None,
+    versions: int | None,
+    is_off: bool,
+    is_left_out: bool,
+    as_json: bool,
 ) -> None:
     """Keep the earlier versions of files, or list the rules for that.
 
@@ -48,14 +55,19 @@ def keep(
     Tighter limits also remove what is already kept, at once and for good. Only an admin of PREFIX can change its rule.
     """
     has_limits = days is not None or versions is not None
-    if prefix is None and (has_limits or is_off):
+    if prefix is None and (has_limits or is_off or is_left_out):
         raise click.UsageError("name the PREFIX of the rule; '' stands for all files")
     if is_off and has_limits:
         raise click.UsageError("--off can't be combined with --days or --versions")
+    if is_left_out and (has_limits or is_off):
+        raise click.UsageError("--leave-out can't be combined with --days, --versions or --off")
     administrator(context)
     with connected(context) as client:
         if prefix is None:
             _list_rules(client, as_json)
+        elif is_left_out:
+            client.leave_out(os.fsencode(prefix))
+            warn_unless_folder("the rule for", prefix)
         elif is_off:
             client.stop_keeping(os.fsencode(prefix))
         else:
@@ -68,7 +80,7 @@ def _set_rule(client: Client, prefix: bytes, days: float | None, versions: int |
     try:
         command = keep_command(prefix, days, versions)
     except ValueError as error:
-        raise click.UsageError(f"--{error}, or end the rule with --off") from None
+        raise click.UsageError(f"--{error}, end the rule with --off, or keep nothing with --leave-out") from None
     looser = [rule for rule in _rules_in_force(client, command.name) if _is_tighter(command, rule)]
     client.keep(prefix, days=days, versions=versions)
     if looser:

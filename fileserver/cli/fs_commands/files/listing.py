@@ -18,15 +18,15 @@ from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import command_line, plain_path
-from fileserver.cli.fs_commands.instants import AT, absence, announce
+from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, announce, report_skipped, skipped_if_unknown
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
 from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import short_size
-from fileserver.client import Client, DeniedError, FileInfo, NoSuchFileError, UnsupportedError
+from fileserver.client import Client, DeniedError, FileInfo, GoneError, NoSuchFileError, UnsupportedError
 from fileserver.client.arguments import encode_name
 from fileserver.client.dump import download_newest
-from fileserver.client.past import locate
+from fileserver.client.past import check_known, is_folder_name, list_known, locate
 from fileserver.client.results import described
 from fileserver.client.session import Download, expect, run
 from fileserver.model.answers import FilePage
@@ -47,6 +47,7 @@ HUMAN_READABLE: Final = click.option(
 @click.option("-R", "--recursive", is_flag=True, help="Also list everything below the folders.")
 @click.option("-a", "-1", is_flag=True, hidden=True, expose_value=False)  # Habits that ask for what happens anyway.
 @AT
+@SKIP_UNKNOWN
 @HUMAN_READABLE
 @JSON
 @click.pass_context
@@ -56,6 +57,7 @@ def ls(
     is_long: bool,
     recursive: bool,
     at: int | datetime | None,
+    skips_unknown: bool,
     is_short: bool,
     as_json: bool,
 ) -> None:
@@ -70,21 +72,22 @@ def ls(
     with connected(context) as client:
         for folder in folders or [""]:
             name = find_name(client, folder) if folder else b""
-            version = None
-            if at is not None:
-                then = run(locate(client.session, name, at, prefers_folder=True))
-                if name and not then.existed:
-                    warn(shown(str(absence(name, then.instant)), sys.stderr))
+            version, found = None, None
+            if at is None:
+                if (found := _entries(client, name, recursive)) is None:
+                    report_missing(context, name)
                     exit_status = EXIT_STATUS[NoSuchFileError]
-                    continue
-                announce(then.instant)
-                name, version = then.name, then.instant.version
-                if name and not name.endswith(b"/"):
-                    files.append(client.info(name, at=version))
-                    continue
-            if (found := _entries(client, name, recursive, version)) is None:
-                report_missing(context, name)
-                exit_status = EXIT_STATUS[NoSuchFileError]
+            else:
+                with skipped_if_unknown(skips_unknown):
+                    then = run(locate(client.session, name, at, prefers_folder=True, skips_unknown=skips_unknown))
+                    if then.existed or not name:
+                        version = then.instant.version
+                        found = _earlier_entries(client, then.name, recursive, version, skips_unknown)
+                        announce(then.instant)
+                    else:
+                        warn(shown(str(absence(name, then.instant)), sys.stderr))
+                        exit_status = EXIT_STATUS[NoSuchFileError]
+            if found is None:
                 continue
             prefix, entries = found
             if shows_modes and not recursive:
@@ -120,15 +123,30 @@ def _print_entries(
         print_line(f"{_mode(entry):<10}  {line}" if shows_modes else line)
 
 
-def _entries(client: Client, name: bytes, recursive: bool, at: int | None) -> tuple[bytes, Sequence[FileInfo]] | None:
+def _entries(client: Client, name: bytes, recursive: bool) -> tuple[bytes, Sequence[FileInfo]] | None:
     """Return the prefix of a folder and its entries, or else no prefix and the file of this name, or else None."""
     prefix = name and with_slash(name)
-    if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive, at=at)) or not name:
-        below = [each for each in entries if each.name != prefix]  # The marker stands for the folder itself.
-        return prefix, _with_folders(prefix, below) if recursive else below
+    if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive)) or not name:
+        return prefix, _below(prefix, entries, recursive)
     with suppress(NoSuchFileError):
         return b"", [client.info(name)]
     return None
+
+
+def _earlier_entries(
+    client: Client, name: bytes, recursive: bool, version: int, skips_unknown: bool
+) -> tuple[bytes, Sequence[FileInfo]]:
+    """Like `_entries`, for a file or folder that existed at a version."""
+    if not is_folder_name(name):
+        return b"", [client.info(name, at=version)]
+    listed = run(list_known(client.session, ListFiles(name, with_folders=not recursive), version))
+    report_skipped(run(check_known(client.session, name, version, skips=skips_unknown)))
+    return name, _below(name, [described(*each) for each in listed], recursive)
+
+
+def _below(prefix: bytes, entries: Sequence[FileInfo], recursive: bool) -> list[FileInfo]:
+    below = [each for each in entries if each.name != prefix]  # The marker stands for the folder itself.
+    return _with_folders(prefix, below) if recursive else below
 
 
 def report_missing(context: click.Context, name: bytes) -> None:
@@ -156,7 +174,7 @@ def _with_folders(prefix: bytes, files: Sequence[FileInfo]) -> list[FileInfo]:
 def _with_attributes(client: Client, entry: FileInfo, at: int | None) -> FileInfo:
     """Give a folder the attributes of its own file, which the listing of its parent lacks."""
     if entry.is_folder:
-        with suppress(NoSuchFileError, DeniedError):
+        with suppress(NoSuchFileError, DeniedError, GoneError):
             return attrs.evolve(entry, attributes=client.info(entry.name, at=at).attributes)
     return entry
 

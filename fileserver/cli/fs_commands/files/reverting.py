@@ -13,59 +13,69 @@ import click
 from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
-from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.absence import explaining_absence
 from fileserver.cli.fs_commands.files.content import from_pieces
+from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.files.listing import describe, print_line
 from fileserver.cli.fs_commands.files.targets import command_line
-from fileserver.cli.fs_commands.instants import AT, absence, announce
-from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
+from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, announce, report_skipped, skipped_if_unknown
+from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_file, is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import (
     BadRequestError,
     Client,
     ClientError,
+    DeniedError,
     FileInfo,
     GoneError,
     NoSuchFileError,
-    OutcomeUnknownError,
     UnsupportedError,
 )
-from fileserver.client.past import is_folder_name, locate
+from fileserver.client.past import Located, is_folder_name, locate
 from fileserver.client.session import run
+from fileserver.client.sync.exclusions import Exclusions
+from fileserver.client.sync.pattern_mistakes import MistakenPatternError
+from fileserver.client.sync.revert import TRANSACTION_FILES, Difference, compare, revert_files
 from fileserver.model.errors import Reason
 from fileserver.model.files import after_edit
 from fileserver.model.queries import Read
 
-_TRANSACTION_FILES: Final = 500
-_COMPARED_BYTES_MAX: Final = 128 * 1024
-"""Servers compare the bytes of content up to this size."""
 _END_OF_TIME: Final = datetime(9999, 1, 1, tzinfo=UTC)
 
 
-class _Difference(NamedTuple):
-    """A file as it was and as it is; None where it doesn't exist."""
+class _Options(NamedTuple):
+    """The options that go with ``--at``."""
 
-    name: bytes
-    old: FileInfo | None
-    new: FileInfo | None
+    is_recursive: bool
+    is_dry_run: bool
+    skips_unknown: bool
+    exclusions: Exclusions
 
 
 @click.command()
 @click.argument("name", shell_complete=complete_name)
 @click.option("--version", type=PlainNumber(), help="The version of the file to return to (see versions).")
 @AT
+@SKIP_UNKNOWN
+@with_patterns
 @click.option("-r", "-R", "--recursive", is_flag=True, help="NAME is a folder: revert all files below it. Needs --at.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done. Needs --at.")
 @click.pass_context
 def revert(
-    context: click.Context, name: str, version: int | None, at: int | datetime | None, recursive: bool, dry_run: bool
+    context: click.Context,
+    name: str,
+    version: int | None,
+    at: int | datetime | None,
+    skips_unknown: bool,
+    patterns: Sequence[str],
+    recursive: bool,
+    dry_run: bool,
 ) -> None:
     """Bring back an earlier version of a file or folder.
 
     A file gets the content and attributes that it had then and a new version, which is printed. Its expiry stays the
     same. With -r, files that didn't exist then are deleted, and those that are brought back never expire. Up to 5,000
-    changed files are reverted at one instant, and more in parts.
+    changed files are reverted at one instant (500 if others are excluded or skipped), and more in parts.
 
     Of a version that isn't kept, the history has only the content. The file then keeps its present attributes, except
     for mtime and checksums, and the exit status is 3 if somebody else changes it at the same moment.
@@ -74,12 +84,33 @@ def revert(
         raise click.UsageError("say what to return to, with either --version or --at")
     if at is None and (recursive or dry_run):
         raise click.UsageError("-r and --dry-run need --at, which also takes a version")
-    with connected(context) as client:
+    if patterns and not recursive:
+        raise click.UsageError("--exclude is for folders, and needs -r")
+    try:
+        options = _Options(recursive, dry_run, skips_unknown, Exclusions(patterns))
+    except ValueError as error:
+        fail(f"--exclude: {error}")
+    with connected(context) as client, skipped_if_unknown(skips_unknown):
         encoded = b"" if recursive and not name else find_name(client, name)
         if version is not None:
+            _refuse_clash(context, client, encoded)
             _revert_version(client, encoded, version)
         elif at is not None:
-            _revert_to_instant(context, client, encoded, at, recursive=recursive, dry_run=dry_run)
+            _revert_to_instant(context, client, encoded, at, options)
+
+
+def _refuse_clash(context: click.Context, client: Client, name: bytes) -> None:
+    """Refuse to give a file and a folder one name, as ``cp`` does: no local directory could have both."""
+    advice = "first move it away, or delete it with"
+    with suppress(DeniedError):  # A permission for conf/ doesn't include conf.
+        if not is_folder_name(name) and is_folder(client, name) and not is_file(client, name):
+            command = command_line(context, "rm", "-r", _shown(with_slash(name)))
+            fail(f"{_shown(name)} is a folder now, so it can't be a file too: {advice} {command}")
+    for file in filter(None, (folder[:-1] for folder in folders_above(name))):
+        with suppress(DeniedError):
+            if is_file(client, file) and not is_folder(client, file + b"/"):
+                command = command_line(context, "rm", _shown(file))
+                fail(f"{_shown(file)} is a file now, so it can't be a folder too: {advice} {command}")
 
 
 def _revert_version(client: Client, name: bytes, version: int) -> None:
@@ -110,24 +141,25 @@ def _rewrite_from_history(client: Client, name: bytes, version: int) -> None:
 
 
 def _revert_to_instant(
-    context: click.Context, client: Client, name: bytes, at: int | datetime, *, recursive: bool, dry_run: bool
+    context: click.Context, client: Client, name: bytes, at: int | datetime, options: _Options
 ) -> None:
+    recursive = options.is_recursive
     if recursive and name and is_folder(client, name):
         name = with_slash(name)  # The folder is meant even if it had no files then.
-    then = run(locate(client.session, name, at, prefers_folder=recursive))
+    then = run(locate(client.session, name, at, prefers_folder=recursive, skips_unknown=options.skips_unknown))
     is_tree = is_folder_name(then.name)
     if not then.existed and not (recursive and is_tree and client.list(then.name, limit=1)):
         raise absence(name, then.instant)
     if is_tree and not recursive:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
+    _refuse_clash(context, client, then.name)
+    if is_tree:
+        _revert_folder(context, client, then, options)
+        return
+    if options.exclusions.patterns:
+        raise click.UsageError(f"--exclude is for folders, but {_shown(name)} was a file")
     announce(then.instant)
-    if is_tree and dry_run:
-        for each in _differences(client, then.name, then.instant.version):
-            if not _has_changed_back(client, each):
-                print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
-    elif is_tree:
-        _revert_folder(context, client, then.name, then.instant.version)
-    elif dry_run:
+    if options.is_dry_run:
         print_line(f"revert {shown(then.name.decode())}")
     else:
         _revert_file(context, client, then.name, then.instant.version)
@@ -148,82 +180,60 @@ def _undo(context: click.Context, command: str, name: bytes, *options: str) -> s
     return f"to undo that, run {command_line(context, *command.split(), *words)}"
 
 
-def _revert_folder(context: click.Context, client: Client, folder: bytes, version: int) -> None:
-    before = client.instant(folder, _END_OF_TIME).version
-    undo = _undo(context, "revert -r", folder, "--at", str(before))
-    try:
-        count = client.revert_all(folder, version)
-    except BadRequestError as error:
-        if error.reason not in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
-            raise
-        differences = [each for each in _differences(client, folder, version) if not _has_changed_back(client, each)]
-        if differences:  # This comes first, because an interruption leaves only a part done.
+def _revert_folder(context: click.Context, client: Client, then: Located, options: _Options) -> None:
+    folder, patterns = then.name, options.exclusions.patterns
+    is_whole = not (options.is_dry_run or patterns or then.instant.unknown)
+    differences = [] if is_whole else _differences(client, then, options)
+    announce(then.instant)
+    if options.is_dry_run:
+        for each in differences:
+            print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
+        return
+    before = client.instant(folder, _END_OF_TIME, skip_unknown=True).version
+    selection = [*(f"--exclude={each}" for each in patterns), *["--skip-unknown"] * options.skips_unknown]
+    undo = _undo(context, "revert -r", folder, *selection, "--at", str(before))
+    count = _revert_at_once(client, then) if is_whole else None
+    if count is None:
+        differences = _differences(client, then, options) if is_whole else differences
+        # This comes first, because an interruption leaves only a part done.
+        if len(differences) > (0 if is_whole else TRANSACTION_FILES):
             warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
-        count = _revert_in_parts(client, differences)
+        count = run(revert_files(client.session, folder, differences))
     with suppress(ClientError):
         if expiring := [each.name for each in client.list(folder) if each.expires_in_seconds]:
             advice = f"if that is part of the damage, run {command_line(context, 'touch', _shown(expiring[0]), '0')}"
             warn(f"warning: {len(expiring):,} of the files will expire; {advice}")
     if not count:
-        warn("nothing was changed: the files are as they were then")
+        warn(f"nothing was changed: the {'files' if is_whole else 'other files'} are as they were then")
         return
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
-        try:
-            client.instant(folder, before)
-        except GoneError:
+        unknown = client.instant(folder, before, skip_unknown=True).unknown
+        if unknown and (is_whole or {*unknown.names} & {each.name for each in differences}):
             undo = "that can't be undone, because no rule has kept all that it replaced"
     warn(f"reverted {count:,} file{'s' * (count != 1)}; {undo}")
 
 
-def _differences(client: Client, folder: bytes, version: int) -> list[_Difference]:
-    """Return the files whose versions differ from those at an instant."""
-    old = {each.name: each for each in client.dir(folder, recursive=True, at=version)}
-    new = {each.name: each for each in client.dir(folder, recursive=True)}
-    pairs = (_Difference(name, old.get(name), new.get(name)) for name in sorted(old.keys() | new.keys()))
-    return [each for each in pairs if not (each.old and each.new and each.old.version == each.new.version)]
-
-
-def _has_changed_back(client: Client, difference: _Difference) -> bool:
-    """Return whether a small file has its old content and attributes again. A stored checksum could be forged."""
-    name, old, new = difference
-    if old and new and old.attributes == new.attributes and old.size_bytes == new.size_bytes <= _COMPARED_BYTES_MAX:
-        with suppress(NoSuchFileError):
-            return client.read(name, version=old.version).content == client.read(name).content
-    return False
-
-
-def _revert_in_parts(client: Client, differences: Sequence[_Difference]) -> int:
-    """Revert files, and return their number. End the program if only some are done."""
-    done = 0
+def _revert_at_once(client: Client, then: Located) -> int | None:
+    """Return how many files one command has reverted; None if there are too many, or some may be unknown."""
     try:
-        for start in range(0, len(differences), _TRANSACTION_FILES):
-            done += _revert_part(client, differences[start : start + _TRANSACTION_FILES])
-    except ClientError as error:
-        if not done:
-            raise
-        fail(f"only {done:,} of {len(differences):,} files are done: {error}", EXIT_STATUS[OutcomeUnknownError])
-    return done
-
-
-def _revert_part(client: Client, part: Sequence[_Difference]) -> int:
-    """Revert files in one transaction if possible, and return their number."""
-    try:
-        with client.transaction() as transaction:
-            for name, old, _ in part:
-                if old is None:
-                    transaction.delete(name)
-                else:
-                    transaction.revert(name, old.version)
-                    transaction.touch(name, 0)
-    except (NoSuchFileError, BadRequestError) as error:
-        if isinstance(error, BadRequestError) and error.reason is not Reason.TOO_MUCH_WORK:
-            raise
-        if half := len(part) // 2:
-            return _revert_part(client, part[:half]) + _revert_part(client, part[half:])
-        if part[0].old is None:  # Somebody else has deleted the file since it was listed.
-            return 0
+        return client.revert_all(then.name, then.instant.version)
+    except (BadRequestError, GoneError) as error:
+        if isinstance(error, GoneError) or error.reason in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
+            return None
         raise
-    return len(part)
+
+
+def _differences(client: Client, then: Located, options: _Options) -> list[Difference]:
+    """Return the files to revert, and name those that are skipped."""
+    version, skips = then.instant.version, options.skips_unknown
+    try:
+        differences, unknown = run(
+            compare(client.session, then.name, version, options.exclusions, skips_unknown=skips, warn=warn)
+        )
+    except MistakenPatternError as error:
+        raise click.UsageError(str(error)) from None
+    report_skipped(unknown)
+    return differences
 
 
 def _shown(name: bytes) -> str:

@@ -10,7 +10,7 @@ from click.shell_completion import CompletionItem
 
 from fileserver.cli.fs_commands.completion import complete_path
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
-from fileserver.cli.fs_commands.instants import AT
+from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
 
 _OPTIONS: Final = (
     with_patterns,
@@ -59,6 +59,7 @@ def put(context: click.Context, /, arguments: Sequence[str], **options: Any) -> 
 @_with_options
 @click.option("--all-links", "allows_all_links", is_flag=True, help="Also create links that point outside LOCAL.")
 @AT
+@SKIP_UNKNOWN
 @click.option("--follow", "follows", is_flag=True, help="Keep LOCAL up to date until interrupted.")
 @click.option("--exec", "command", metavar="COMMAND", help="Run this shell command after each group of changes.")
 @click.pass_context

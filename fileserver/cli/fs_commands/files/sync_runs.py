@@ -49,6 +49,7 @@ class Options:
     follows: bool = False
     command: str | None = None
     at: int | datetime | None = None
+    skips_unknown: bool = False
 
 
 def put(context: click.Context, sources: Sequence[str], target: str | None, options: Options) -> None:
@@ -100,8 +101,6 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
     report, paths, local = run.report, [*map(os.fsencode, sources)], None if target is None else os.fsencode(target)
 
     async def download(transfer: Transfer) -> None:
-        if transfer.client.shown_instant is not None:
-            announce(transfer.client.shown_instant)
         runs = Get(transfer, follows=options.follows)
         run.tidy = runs.target.tidy
         is_held_back = False
@@ -135,6 +134,8 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
         if options.follows:
             await follow(transfer, runs, after_run)
         is_complete = await runs.run()
+        if transfer.client.shown_instant is not None:
+            announce(transfer.client.shown_instant)
         run.summarize()
         await run_command(is_complete)
 
@@ -169,7 +170,12 @@ class _Run:
         except ValueError as error:
             fail(f"--exclude: {error}")
         self.rules: Final = Rules(
-            options.deletes, options.is_dry_run, options.is_forced, options.allows_all_links, exclusions
+            options.deletes,
+            options.is_dry_run,
+            options.is_forced,
+            options.allows_all_links,
+            exclusions,
+            options.skips_unknown,
         )
 
     def start(

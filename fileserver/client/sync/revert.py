@@ -1,0 +1,162 @@
+"""Makes a folder what it was, except for files that are excluded or unknown.
+
+The command `RevertAll` takes a whole folder of limited size. In all other cases, the client compares two listings and
+reverts each file that differs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from fileserver.client.arguments import When
+from fileserver.client.errors import BadRequestError, ClientError, GoneError, NoSuchFileError, OutcomeUnknownError
+from fileserver.client.past import Caller, check_known, explaining_gaps, find_instant, list_known
+from fileserver.client.session import expect, files_in
+from fileserver.client.sync.exclusions import Exclusions
+from fileserver.client.sync.paths import parents_of
+from fileserver.client.sync.pattern_mistakes import corrected
+from fileserver.model.answers import Contents
+from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Command, Delete, Proposal, Revert, RevertAll, Touch
+from fileserver.model.contents import bytes_of
+from fileserver.model.errors import Reason
+from fileserver.model.files import File, Name, without_origin
+from fileserver.model.keeping.kept import At, Unknown
+from fileserver.model.names import path_of
+from fileserver.model.queries import Info, ListFiles, MayWrite, Read
+
+TRANSACTION_FILES: Final = TRANSACTION_COMMANDS_MAX // 2
+_COMPARED_BYTES_MAX: Final = 128 * 1024
+"""Servers compare the bytes of content up to this size."""
+
+
+class Difference(NamedTuple):
+    """A file as it was and as it is; None where it doesn't exist."""
+
+    name: Name
+    old: File | None
+    new: File | None
+
+
+async def revert_all(
+    session: Caller, prefix: Name, at: When, exclude: str | Iterable[str], *, skips_unknown: bool
+) -> tuple[int, Unknown]:
+    """Revert the files with a prefix. Return how many have changed, and which were left alone as unknown."""
+    exclusions = Exclusions([exclude] if isinstance(exclude, str) else exclude)
+    is_partial = skips_unknown or bool(exclusions.patterns)
+    instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
+    if not (exclusions.patterns or instant.unknown):
+        try:
+            async with explaining_gaps(session, prefix, instant.version, is_prefix=True):
+                return expect(int, await session.call(Proposal((RevertAll(prefix, instant.version),)))), Unknown()
+        except GoneError:
+            if not skips_unknown:
+                raise
+    differences, unknown = await compare(session, prefix, instant.version, exclusions, skips_unknown=skips_unknown)
+    return await revert_files(session, prefix, differences), unknown
+
+
+async def compare(
+    session: Caller,
+    prefix: Name,
+    version: int,
+    exclusions: Exclusions,
+    *,
+    skips_unknown: bool,
+    warn: Callable[[str], None] = lambda _: None,
+) -> tuple[list[Difference], Unknown]:
+    """Return the files to revert, and the unknown ones. Raises ClientError, and ValueError for a mistaken pattern."""
+    query, folder = ListFiles(prefix, with_details=True), path_of(prefix[: prefix.rfind(b"/") + 1])
+    new = dict(files_in(await session.call(query)))
+    old = dict(await list_known(session, query, version))
+    names = sorted(old.keys() | new.keys())
+
+    def relative(name: Name) -> bytes:
+        return path_of(name)[len(folder) :]
+
+    async def list_paths() -> set[bytes]:
+        unknown = await check_known(session, prefix, version, skips=True)
+        return {*map(relative, (*names, *unknown.names))}
+
+    meant = await corrected(exclusions, lambda path: folder in (path, path_of(path)), list_paths, warn)
+    unknown = await check_known(
+        session, prefix, version, lambda name: meant.covers(relative(name)), skips=skips_unknown
+    )
+    named, differences = set(unknown.names), []
+    for name in names:
+        if name in named or relative(name) in meant:
+            continue
+        is_doubtful = name.startswith(unknown.prefixes) or meant.covers(relative(name))
+        if name not in old and is_doubtful and not await _was_absent(session, name, version):
+            continue
+        if not await _is_same(session, difference := Difference(name, old.get(name), new.get(name))):
+            differences.append(difference)
+    _refuse_clashes(old.keys(), new.keys(), differences)
+    return differences, unknown
+
+
+async def _was_absent(session: Caller, name: Name, version: int) -> bool:
+    try:
+        await session.call(Info(name, version=At(version)))
+    except (NoSuchFileError, GoneError) as error:
+        return isinstance(error, NoSuchFileError)
+    return False
+
+
+async def _is_same(session: Caller, difference: Difference) -> bool:
+    """Return whether a file is unchanged, or is small and has changed back. A stored checksum could be forged."""
+    name, old, new = difference
+    if old is None or new is None:
+        return False
+    if old.version == new.version:
+        return True
+    if without_origin(old.attributes) == without_origin(new.attributes) and old.size == new.size <= _COMPARED_BYTES_MAX:
+        with suppress(NoSuchFileError):
+            then, now = [expect(Contents, await session.call(each)) for each in (Read(name, old.version), Read(name))]
+            return bytes_of(then.file.content) == bytes_of(now.file.content)
+    return False
+
+
+def _refuse_clashes(old: Iterable[Name], new: Iterable[Name], differences: Sequence[Difference]) -> None:
+    """Refuse to bring back a file or folder next to a namesake that is left alone."""
+    result = {*new} ^ {each.name for each in differences if not (each.old and each.new)}
+    if clashes := _clashes_in(result) - _clashes_in({*old}) - _clashes_in({*new}):
+        raise BadRequestError(
+            f"{min(clashes).decode()} would be both a file and a folder, because the present one is excluded or "
+            "unknown: first delete it, or exclude both"
+        )
+
+
+def _clashes_in(names: set[Name]) -> set[Name]:
+    return names & {each[:-1] for each in parents_of(names) | names if each.endswith(b"/")}
+
+
+async def revert_files(session: Caller, prefix: Name, differences: Sequence[Difference]) -> int:
+    """Revert files in few transactions, and return their number. Raises OutcomeUnknownError if only some are done."""
+    if prefix:  # Otherwise a missing permission might show only after the first transactions.
+        await session.call(MayWrite(prefix))
+    starts = range(0, len(differences), TRANSACTION_FILES)
+    parts, done = [differences[start : start + TRANSACTION_FILES] for start in reversed(starts)], 0
+    while parts:
+        part = parts.pop()
+        try:
+            commands = tuple(command for each in part for command in _commands_for(each))
+            await session.call(Proposal(commands, is_transaction=True))
+            done += len(part)
+        except ClientError as error:
+            is_missing = isinstance(error, NoSuchFileError)
+            if (half := len(part) // 2) and (is_missing or error.reason is Reason.TOO_MUCH_WORK):
+                parts += part[half:], part[:half]
+            elif is_missing and part[0].old is None:
+                continue  # Somebody else has deleted the file since it was listed.
+            elif done:
+                raise OutcomeUnknownError(f"only {done:,} of {len(differences):,} files are done: {error}") from error
+            else:
+                raise
+    return done
+
+
+def _commands_for(difference: Difference) -> tuple[Command, ...]:
+    name, old, _ = difference
+    return (Delete(name),) if old is None else (Revert(name, old.version), Touch(name, 0))
