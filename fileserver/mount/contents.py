@@ -324,8 +324,7 @@ class Contents:
     ) -> None:
         """Make commands on the file of a node, wherever that is by now."""
         nodes, first_name = self._nodes, node.name
-        nodes.changing[node] = None
-        try:
+        with nodes.change_in_flight(node):
             while not node.is_gone and (may_follow or node.name == first_name):
                 # A check of the version proves that the caches stay valid. Large content isn't worth a second attempt.
                 name, file, is_exact = node.name, node.file, not node.is_stale and streamed is None
@@ -342,10 +341,6 @@ class Contents:
                     nodes.doubt_content(node)
                 return
             raise failure(errno.ESTALE)
-        finally:
-            del nodes.changing[node]
-            if node.heard > node.file.version:
-                nodes.invalidate(node)
 
 
 def _check_usable(node: Node) -> None:

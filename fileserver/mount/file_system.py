@@ -37,6 +37,7 @@ from fileserver.model.names import name_of
 from fileserver.model.queries import GetStatus, Info, ListFiles, MayWrite
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
+from fileserver.mount.directory_times import DirectoryTimes
 from fileserver.mount.interface import Entry, FileLock, KernelCache, Opened, Process, Space, Stat, StatChange
 from fileserver.mount.lease import Lease
 from fileserver.mount.listings import Listing
@@ -73,7 +74,7 @@ class FileSystem:
         self._options: Final = options
         self._kernel: Final = kernel
         self._remote: Final = Remote(session, options.report)
-        self._nodes: Final = NodeTable(folder, session.driver, kernel, options)
+        self._nodes: Final = NodeTable(folder, session.driver, kernel, options, self._note_touch)
         self._coherence: Final = Coherence(
             self._remote, self._nodes, kernel, lambda: (each.node for each in self._files.values())
         )
@@ -83,6 +84,7 @@ class FileSystem:
         )
         self._tree: Final = Tree(self._remote, self._nodes, self._coherence, self._lease, self._contents, options)
         self._locks: Final = Locks(self._remote, self._coherence, self._lease, self._contents)
+        self._times: Final = DirectoryTimes(self._remote, self._nodes, self._coherence, self._lease, self._tree.mutex)
         self._handles: Final = count(1)
         self._files: Final[dict[int, _OpenFile]] = {}
         self._listings: Final[dict[int, Listing]] = {}
@@ -122,6 +124,7 @@ class FileSystem:
         await self._coherence.start()
         self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
         self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
+        self._tasks.append(session.driver.spawn(self._times.save_after_pauses, "save times"))
         self._tasks.append(session.driver.spawn(lambda: self._lease.keep(lambda: self._locks.needs_lease), "renew"))
 
     @property
@@ -147,6 +150,7 @@ class FileSystem:
     async def close(self) -> None:
         """Save all edits, release the locks, and end the background tasks."""
         await self._contents.save_all()
+        await self._times.save_all()
         for task in self._tasks:
             task.cancel()
         for task in self._tasks:
@@ -200,6 +204,9 @@ class FileSystem:
         nodes = self._nodes
         await self._tree.rename(process, nodes[parent], leaf, nodes[new_parent], new_leaf, may_replace=may_replace)
 
+    def _note_touch(self, directory: Node) -> None:
+        self._times.note(directory)
+
     # Nodes
 
     async def stat(self, node: int) -> Stat:
@@ -237,9 +244,9 @@ class FileSystem:
     async def _change_directory(self, process: Process, directory: Node, change: StatChange) -> None:
         async with self._tree.mutex:
             await self._coherence.enter(process, directory)
-            version = directory.entries_changed[0]
-            if change.mtime_ns is None and version > directory.file.version:
-                change = change._replace(mtime_ns=self._nodes.stat(directory).mtime_ns)
+            version, shown_ns = directory.entries_changed[0], self._nodes.stat(directory).mtime_ns
+            if change.mtime_ns is None and shown_ns != self._nodes.metadata(directory).mtime_ns:
+                change = change._replace(mtime_ns=shown_ns)
             await self._tree.ensure_marker(directory)
             await self._contents.change(directory, change, may_defer=False)
             if directory.is_private and change.mtime_ns is not None:

@@ -17,7 +17,8 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from hashlib import blake2b
 from typing import Final
 
@@ -111,7 +112,11 @@ def split(name: Name) -> tuple[Name, bytes]:
 class NodeTable:
     """The nodes of one mount. This keeps the kernel's caches in step with them, and never waits."""
 
-    def __init__(self, folder: Name, driver: Driver, kernel: KernelCache, options: Options) -> None:
+    def __init__(
+        self, folder: Name, driver: Driver, kernel: KernelCache, options: Options, on_touch: Callable[[Node], None]
+    ) -> None:
+        """``on_touch`` is called when this mount has changed the entries of a directory."""
+        self._on_touch: Final = on_touch
         self.is_trusted = True
         """Whether changes are known to arrive. If not, every node stays stale."""
         self.changing: Final[dict[Node, None]] = {}
@@ -129,6 +134,8 @@ class NodeTable:
         self._recent: dict[Name, int] = {}
         """The last version of each name that has changed in this generation."""
         self._less_recent: dict[Name, int] = {}
+        self._directory_dates: Final[dict[Name, int]] = {}
+        """When the most recently changed directories had their last event, whether or not they have a node."""
         self.root: Final = self._add(folder, FOLDER)
         self.root.is_doubted, self.root.is_private = bool(folder), not folder
 
@@ -173,7 +180,8 @@ class NodeTable:
         mode, uid, gid, device, atime_ns, mtime_ns, ctime_ns = self.metadata(node)
         size = self.size(node)
         version, changed_ns = node.entries_changed
-        if version > node.file.version:
+        # A newer marker takes the time back only if a program has set that time, which gives it another ctime.
+        if version > node.file.version or (changed_ns and changed_ns > mtime_ns == ctime_ns):
             mtime_ns = ctime_ns = changed_ns
         links, seconds = int(not node.is_gone), 0 if node.is_stale or node.is_gone else CACHE_SECONDS
         node.has_stat |= bool(seconds)
@@ -255,6 +263,17 @@ class NodeTable:
 
     # Changes by this mount
 
+    @contextmanager
+    def change_in_flight(self, node: Node) -> Iterator[None]:
+        """Keep a node in `changing` during the block. The caller holds the node's mutex."""
+        self.changing[node] = None
+        try:
+            yield
+        finally:
+            del self.changing[node]
+            if node.heard > node.file.version:
+                self.invalidate(node)
+
     def edited(self, node: Node, file: File) -> None:
         """Take the result of a change, unless an answer has brought it already."""
         if file.version > node.file.version:
@@ -282,9 +301,15 @@ class NodeTable:
             self.generation += 2
 
     def touch(self, directory: Node, version: int) -> None:
-        """Note that the entries of a directory have changed. Storing that would take a second change for each one."""
-        if version > max(directory.entries_changed[0], directory.file.version):
-            directory.entries_changed = version, self._options.date_ns()
+        """Note that the entries of a directory have changed."""
+        self._advance_time(directory, version)
+        self._on_touch(directory)
+
+    def _advance_time(self, directory: Node, version: int) -> None:
+        if version > directory.entries_changed[0]:
+            # The last change may have been dated by a machine whose clock is ahead.
+            last_ns = max(directory.entries_changed[1], self.metadata(directory).ctime_ns)
+            directory.entries_changed = version, max(self._options.date_ns(), last_ns + 1)
 
     # Changes anywhere
 
@@ -292,6 +317,7 @@ class NodeTable:
         """Take an event."""
         self._remember(name, version)
         if (node := self.named(name)) is not None:
+            is_edit_of_marker = node.is_directory and not (is_removal or node.is_stale) and node.identity
             if version <= max(node.file.version, node.heard):
                 return
             node.heard = version
@@ -300,10 +326,13 @@ class NodeTable:
             self.invalidate(node)
             if is_removal and node.is_directory:
                 self.drop_entry(node)
+            if is_edit_of_marker:
+                return
+        self._remember_date(split(name)[0])
         for directory in self._ancestors(name):
             if version <= max(directory.entries_changed[0], directory.file.version):
                 return
-            self.touch(directory, version)
+            self._advance_time(directory, version)
             self._kernel.drop_stat(directory.number)
             if directory.file.version or not is_removal or directory is self.root:
                 return
@@ -359,6 +388,13 @@ class NodeTable:
             self.generation += 1
         self._recent[name] = max(version, self._recent.get(name) or self._less_recent.get(name, 0))
 
+    def _remember_date(self, directory: Name) -> None:
+        dates = self._directory_dates
+        dates.pop(directory, None)
+        dates[directory] = self._options.date_ns()
+        if len(dates) > _RECENT_NAMES:
+            del dates[next(iter(dates))]
+
     def _ancestors(self, name: Name) -> Iterator[Node]:
         while len(name) > len(self.root.name):
             name = name[: name.rfind(b"/", 0, -1) + 1]
@@ -370,6 +406,8 @@ class NodeTable:
     def _add(self, name: Name, file: File) -> Node:
         self._last_number += 1
         node = Node(self._last_number, _inode_of(name, file), name, file, Mutex(self._driver))
+        if node.is_directory:  # Without a marker, only the present is sure to be no earlier than the last change.
+            node.entries_changed = 0, self._directory_dates.get(name, 0) if file.version else self._options.date_ns()
         self._by_number[node.number] = node
         self._relist(node, name, file)
         return node

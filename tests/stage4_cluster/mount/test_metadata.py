@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 
 import pytest
 
 from fileserver.client import Client
-from tests.support.mounts import MakeMount
+from tests.support.mounts import MakeMount, until
 
 OWN = str(os.getuid()), str(os.getgid())
 
@@ -41,3 +42,60 @@ def test_a_mount_for_several_users_stores_every_owner(make_mount: MakeMount, cli
     (top / "link").symlink_to("file")
     (top / "uploaded").chmod(0o700)
     assert {stored_owner(client, folder + name) for name in ("file", "directory/", "link", "uploaded/")} == {OWN}
+
+
+def times_of(path: Path) -> tuple[int, int]:
+    status = path.stat()
+    return status.st_mtime_ns, status.st_ctime_ns
+
+
+def test_the_next_mount_shows_when_entries_were_changed(make_mount: MakeMount, client: Client, folder: str) -> None:
+    names = ["create", "mkdir", "symlink", "unlink", "rmdir", "from", "to", "chmod", "set"]
+    for name in [*(f"{name}/" for name in names), "unlink/x", "rmdir/x/", "from/x"]:
+        client.write(folder + name, b"", attributes={"mtime": "1000"})
+    first = make_mount(folder).ready()
+    top, start_ns = first.path, time.time_ns()
+    for name in ("create", "chmod", "set"):
+        (top / name / "x").touch()
+    (top / "chmod").chmod(0o700)
+    os.utime(top / "set", ns=(5, 5))
+    (top / "mkdir/x").mkdir()
+    (top / "symlink/x").symlink_to("y")
+    (top / "unlink/x").unlink()
+    (top / "rmdir/x").rmdir()
+    (top / "from/x").rename(top / "to/x")
+    shown = {name: times_of(top / name) for name in names}
+    assert {name: mtime_ns for name, (mtime_ns, _) in shown.items() if mtime_ns < start_ns} == {"set": 5}
+    first.process.terminate()
+    assert first.exit_status() == 0
+    top = make_mount(folder).ready().path
+    assert {name: times_of(top / name) for name in names} == shown
+
+
+def test_saving_the_time_of_a_directory_changes_no_time(a: Path, b: Path, client: Client, folder: str) -> None:
+    before, version = times_of(b), client.info(folder).version
+    (a / "file").touch()
+    until(lambda: times_of(b) > before)
+    here, there = times_of(a), times_of(b)
+    until(lambda: client.info(folder).version > version)
+    assert os.listdir(a) == os.listdir(b) == ["file"]
+    assert times_of(a) == here
+    assert times_of(b) >= there
+
+
+def test_a_time_advances_after_a_machine_whose_clock_is_ahead(a: Path, client: Client, folder: str) -> None:
+    client.write(f"{folder}inbox/", b"", attributes={"mtime": str(int(time.time()) + 3600)})
+    before = times_of(a / "inbox")
+    (a / "inbox/mail").touch()
+    assert times_of(a / "inbox") > before
+
+
+@pytest.mark.parametrize("first", ["inbox/", "inbox/old"])
+def test_a_mount_dates_changes_from_before_its_first_look(a: Path, client: Client, folder: str, first: str) -> None:
+    client.write(folder + first, b"")
+    start_ns = time.time_ns()
+    client.write(f"{folder}inbox/mail", b"")
+    (a / "barrier").touch()
+    client.append(f"{folder}barrier", b"x")
+    until(lambda: (a / "barrier").stat().st_size)  # The mount has had the earlier events too.
+    assert (a / "inbox").stat().st_mtime_ns >= start_ns

@@ -67,6 +67,21 @@ def test_what_an_ordinary_user_lacks_gets_one_line_each(cluster: testing.Cluster
     assert all(fix in line for fix, line in zip(fixes, lines[::2], strict=True)), lines
 
 
+def test_a_program_keeps_its_files_on_a_mount_of_another_user(cluster: testing.Cluster) -> None:
+    script = """
+        install -d -o 65534 /mnt/here /mnt/there
+        mkfifo /mnt/first /mnt/second
+        as 65534 $FS mount moved/ /mnt/here >/mnt/first &
+        $FS mount --allow-other moved/ /mnt/there >/mnt/second &
+        read -r _ </mnt/first
+        read -r _ </mnt/second
+        as 65534 sh -ec 'cd /mnt/here; mkdir -m 700 data; echo private >data/file; chown -R 65534:65534 data'
+        as 65534 cat /mnt/there/data/file
+    """
+    done = run(script, QUINTET_SERVERS=cluster.servers[0])
+    assert done.stdout == "private\n", done.stderr
+
+
 def test_the_unit_serves_a_container_across_a_crash(cluster: testing.Cluster, client: Client) -> None:
     unit = configparser.ConfigParser(interpolation=None)
     unit.read_string((ROOT / "deploy/systemd/quintet-mount@.service").read_text().replace("%i", "shop"))

@@ -1,0 +1,104 @@
+"""Saves the times of the directories whose entries this mount has changed.
+
+Dating the marker in every transaction would double the versions and events of a busy directory, and make it stale on
+all other mounts each time. So the time is saved like a write: after a pause, and when the mount ends.
+"""
+
+from __future__ import annotations
+
+import errno
+from typing import Final
+
+from fileserver.client.errors import ClientError
+from fileserver.client.session import expect
+from fileserver.model.commands import Check, Proposal, SetAttributes
+from fileserver.model.files import merged_attributes, with_origin
+from fileserver.mount.attributes import for_write
+from fileserver.mount.coherence import Coherence
+from fileserver.mount.contents import UNSAVED_SECONDS_MAX
+from fileserver.mount.exclusion import SharedMutex
+from fileserver.mount.lease import Lease
+from fileserver.mount.nodes import Node, NodeTable
+from fileserver.mount.remote import CONDITION_FAILED, Remote, RequestError
+
+_PAUSE_SECONDS: Final = 0.1
+_ATTEMPT_SECONDS: Final = 2.0
+
+
+class DirectoryTimes:
+    """The unsaved times of one mount. No program waits for them, so a failure is never reported."""
+
+    def __init__(
+        self, remote: Remote, nodes: NodeTable, coherence: Coherence, lease: Lease, names: SharedMutex
+    ) -> None:
+        self._session: Final = remote.session
+        self._driver: Final = remote.driver
+        self._nodes: Final = nodes
+        self._coherence: Final = coherence
+        self._lease: Final = lease
+        self._names: Final = names
+        self._unsaved: Final[dict[Node, tuple[float, float]]] = {}
+        """When each directory was first and last changed."""
+        self._noted = remote.driver.event()
+
+    def note(self, directory: Node) -> None:
+        """Save a directory's time soon. Without a marker, it has no stored time that could be outdated."""
+        if directory.identity or directory.is_stale:
+            now = self._driver.now()
+            first_at, _ = self._unsaved.get(directory, (now, now))
+            self._unsaved[directory] = first_at, now
+            self._noted.set()
+
+    async def save_after_pauses(self) -> None:
+        """Save the times that are due, until cancelled."""
+        while True:
+            if not self._unsaved:
+                self._noted = self._driver.event()
+                await self._noted.wait()
+            await self._driver.sleep(_PAUSE_SECONDS / 2)
+            now = self._driver.now()
+            for directory, (first_at, last_at) in [*self._unsaved.items()]:
+                is_due = now >= min(last_at + _PAUSE_SECONDS, first_at + UNSAVED_SECONDS_MAX)
+                if is_due and not await self._settle(directory):
+                    await self._driver.sleep(_ATTEMPT_SECONDS)
+                    break
+
+    async def save_all(self) -> None:
+        """Save all times, unless the cluster is away."""
+        for directory in [*self._unsaved] * 2:  # The first attempt may find that the marker has changed.
+            if directory in self._unsaved and not await self._settle(directory):
+                return
+
+    async def _settle(self, directory: Node) -> bool:
+        """Try once to save a time. Return False if the cluster is away, or the mount is fenced."""
+        if not self._nodes.is_trusted:
+            return False
+        noted = self._unsaved.get(directory)
+        try:
+            async with self._names, directory.mutex:
+                await self._save(directory)
+        except CONDITION_FAILED:
+            self._nodes.doubt(directory)
+            return True
+        except (ClientError, OSError) as error:  # After a refusal, such as for a quota, the time is given up.
+            if (error if isinstance(error, OSError) else RequestError(error)).errno == errno.EIO:
+                return False
+        if self._unsaved.get(directory) is noted:
+            self._unsaved.pop(directory, None)
+        return True
+
+    async def _save(self, directory: Node) -> None:
+        nodes = self._nodes
+        if directory.is_stale:
+            await self._coherence.refresh(directory)
+        name, marker, mtime_ns = directory.name, directory.file, nodes.stat(directory).mtime_ns
+        if directory.is_gone or not marker.version or mtime_ns == nodes.metadata(directory).mtime_ns:
+            return
+        self._lease.check_writable()
+        # This bypasses the lease, so that an unknown outcome costs no locks. The check keeps a late arrival harmless.
+        changes = tuple(sorted(for_write(mtime_ns).items()))
+        proposal = Proposal((Check(name, marker.version), SetAttributes(name, changes)), is_transaction=True)
+        attributes = with_origin(merged_attributes(marker.attributes, changes), identity=directory.identity)
+        with nodes.change_in_flight(directory):
+            version = expect(int, await self._session.call(proposal, _ATTEMPT_SECONDS))
+            nodes.edited(directory, marker._replace(version=version, attributes=attributes))
