@@ -49,6 +49,8 @@ class BlobTable:
         """Called by `forget_freed`."""
         self.freed: Final[deque[_Reference]] = deque()
         """Not empty if it is time to call `forget_freed`. Any thread may drop the last reference to a blob."""
+        self.purged: Final[set[BlobId]] = set()
+        """The blobs that have purged bytes between those of a current file, which compaction has to rewrite."""
         self._note_freed: Final = self.freed.append
         self._slices: Final[list[dict[BlobId, _Reference]]] = [{} for _ in range(SLICES)]
         self._unfrozen = 0
@@ -99,6 +101,7 @@ class BlobTable:
             references = self._slices[reference.id.number % SLICES]
             if references.get(reference.id) is reference:
                 del references[reference.id]
+                self.purged.discard(reference.id)
                 self.on_freed(reference.id)
 
 

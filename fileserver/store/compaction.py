@@ -11,13 +11,15 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
+from collections.abc import Set
 from hashlib import blake2b
 from struct import Struct
 from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import Compact
 from fileserver.model.contents import PIECE_BYTES, Content, Piece, join_all, size_of, slice_of
+from fileserver.model.versions import VERSION_4
 from fileserver.store.files.layout import Layout
 from fileserver.store.state import State
 
@@ -33,12 +35,12 @@ _SOURCE: Final = Struct("<qq16s")
 _ORIGIN: Final = Struct("<qq")
 
 
-def is_wasteful(layout: Layout) -> bool:
+def is_wasteful(layout: Layout, *, shares_blobs: bool = False) -> bool:
     """Return whether a file should be compacted. The more waste is allowed, the less often each byte is rewritten."""
     allowed_bytes = max(layout.size // 3, WASTE_BYTES_MIN)
-    extra_pieces = len(layout.pieces) - layout.size // PIECE_BYTES  # Appends make that many.
-    memory_bytes = layout.enclosed_bytes + _PIECE_BYTES * max(extra_pieces, 0) // 2
-    return layout.unused_bytes > allowed_bytes or memory_bytes > min(allowed_bytes, MEMORY_BYTES_MAX)
+    memory_bytes = layout.enclosed_bytes + _PIECE_BYTES * layout.extra_pieces // 2
+    unused_bytes = 0 if shares_blobs else layout.unused_bytes
+    return unused_bytes > allowed_bytes or memory_bytes > min(allowed_bytes, MEMORY_BYTES_MAX)
 
 
 def worst_window(layout: Layout) -> int | None:
@@ -50,10 +52,21 @@ def worst_window(layout: Layout) -> int | None:
             waste_bytes = 0 if start + size == layout.size else size + _PIECE_BYTES
         elif size < (blob_id := piece.blob.id).size:
             waste_bytes = max(size * blob_id.size // layout.partly_used[blob_id] - size, 0) + _PIECE_BYTES
+        elif size < PIECE_BYTES and start + size < layout.size:
+            waste_bytes = _PIECE_BYTES
         else:
             continue
         waste[start // WINDOW_BYTES] += waste_bytes
     return next((window * WINDOW_BYTES for window, total in waste.most_common(1) if total), None)
+
+
+def window_with(layout: Layout, blobs: Set[BlobId]) -> int | None:
+    """Return where the first window with a part of any of these blobs begins; None if there is none."""
+    if blobs.isdisjoint(layout.partly_used):
+        return None
+    placed = layout.placed(0, len(layout.pieces))
+    start = min(at for at, piece in placed if not isinstance(piece, bytes) and piece.blob.id in blobs)
+    return start - start % WINDOW_BYTES
 
 
 def describe(layout: Layout, start: int) -> bytes:
@@ -75,6 +88,8 @@ def compact(command: Compact, state: State) -> None:
     name, start, file = command.name, command.start, state.table.get(command.name)
     if file is None or not 0 <= start < file.size or not command.sources or len(command.sources) % _SOURCE.size:
         return
+    if isinstance(file.content, bytes) and state.cluster_version >= VERSION_4:
+        return  # The file has become small meanwhile, and would keep the whole blob alive.
     old = state.table.layouts.get(name) or Layout.of(file.content)
     end = min(start + size_of(command.content), file.size)
     sources = [*_SOURCE.iter_unpack(command.sources)]

@@ -19,7 +19,7 @@ from fileserver.model.files import Name, identity_in
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
-from fileserver.store.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window
+from fileserver.store.compaction import WINDOW_BYTES, describe, is_wasteful, window_with, worst_window
 from fileserver.store.files.layout import Layout
 from raftnode.runtime import Signal
 
@@ -84,8 +84,8 @@ class Compactor:
         """Rewrite one window of a file if that is due. Return False if that has failed."""
         reshaped = self._service.store.table.reshaped
         reshaped.pop(name, None)
-        layout = self._layout_if_due(name)
-        if layout is None or (start := worst_window(layout)) is None:
+        layout = self._service.store.table.layouts.get(name)
+        if layout is None or (start := self._due_window(name, layout)) is None:
             return True
         reshaped[name] = None  # After all others, so that no file holds up the rest.
         if (content := await self._load(layout.slice(start, start + WINDOW_BYTES))) is None:
@@ -98,16 +98,18 @@ class Compactor:
             raise upload.bug
         return upload.has_succeeded
 
-    def _layout_if_due(self, name: Name) -> Layout | None:
+    def _due_window(self, name: Name, layout: Layout) -> int | None:
         store = self._service.store
-        layout, file = store.table.layouts.get(name), store.lookup(name)
-        # A file that was never edited shares its blobs with the files from which it was copied.
-        if layout is None or file is None or not identity_in(file.attributes):
-            return None
+        if (start := window_with(layout, store.sealer.table.purged)) is not None:
+            return start
+        # A file that was never edited shares its blobs with the files from which it was copied. But a copy or a
+        # revert can have so many pieces that the first patch is refused.
+        if (file := store.lookup(name)) is None or not identity_in(file.attributes):
+            return worst_window(layout) if is_wasteful(layout, shares_blobs=True) else None
         # Unused bytes count for quotas, and mustn't be what fills one. Kept versions would hold them anyway.
         unused_bytes = 0 if store.kept.rules.in_force(name) else layout.unused_bytes
         is_in_the_way = any(quota.is_exceeded_by(unused_bytes, 0) for quota in store.table.quotas.applying_to(name))
-        return layout if is_in_the_way or is_wasteful(layout) else None
+        return worst_window(layout) if is_in_the_way or is_wasteful(layout) else None
 
     async def _load(self, content: Content) -> Content | None:
         """Return content without extents; None if some of it can't be read. Each blob is read once."""

@@ -40,6 +40,8 @@ from fileserver.store.files.views import PathView, StoreView
 
 DUE_FILES_SEARCHED: Final = 1000
 """The most files that `FileTable.last_due_us` looks at."""
+_FEW_PIECES: Final = 16
+"""With more extra pieces, a file may need compaction even if it wastes no byte."""
 FEW_ATTRIBUTES: Final = 16
 """Going through more attributes than this takes longer than the rest of a change."""
 _LAST_SUFFIX: Final = b"\xff" * NAME_BYTES_MAX
@@ -204,7 +206,7 @@ class FileTable:
         self.quotas.add_unused(name, unused_bytes - self.unused.pop(name, 0))
         if unused_bytes:
             self.unused[name] = unused_bytes
-        if layout is not None and (unused_bytes or enclosed_bytes):
+        if layout is not None and (unused_bytes or enclosed_bytes or layout.extra_pieces > _FEW_PIECES):
             self.layouts[name], self.reshaped[name] = layout, None
             self.rope_bytes += enclosed_bytes
         else:

@@ -75,6 +75,11 @@ class Layout(NamedTuple):
         pieces = self.pieces
         return self.loose_bytes - _loose_bytes((pieces[0], pieces[-1])) if len(pieces) > 1 else 0
 
+    @property
+    def extra_pieces(self) -> int:
+        """How many more pieces there are than appends would make."""
+        return max(len(self.starts) - 1 - self.size // PIECE_BYTES, 0)
+
     def places(self, start: int, end: int) -> tuple[int, int]:
         """Return the range of the pieces that have the bytes from ``start`` to ``end``."""
         return bisect_right(self.starts, start) - 1, min(bisect_left(self.starts, end), len(self.starts) - 1)

@@ -271,7 +271,8 @@ def decode_row(
             for content, size in zip(whole, sizes, strict=True):
                 if content is not None:
                     _check_content(content, size)
-            contents = tuple(whole)
+            # Release 0.4.0 let a row share the content of a compacted file, but such a row can't hold blobs.
+            contents = tuple([None if type(each) is tuple else each for each in whole])
         return tuple(names), contents, tuple(sizes), clock_us, tuple(deadlines), tuple(clients)
     what, name, content, start, end, deadline_us, clock_us, client = fields
     require_numbers(what, start, end, deadline_us, clock_us)

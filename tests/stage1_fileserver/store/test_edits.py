@@ -358,3 +358,26 @@ def test_all_versions_are_right_and_a_restored_store_goes_on_alike(seed, scale):
     assert kept == {version: versions[version] for version in kept} == kept_contents(twin)
     run(store, patch(1, b"last"), propose(DeleteVersion(NAME, store.version + 1)))
     assert content_of_file(store, NAME) == content
+
+
+@pytest.mark.parametrize("cluster_version", [3, 4])
+def test_a_compaction_that_arrives_after_the_file_was_begun_anew_spoils_no_snapshot(cluster_version):
+    store = Store()
+    store.upgrade(cluster_version)
+    run(store, write(NAME, b"header"), truncate(MIB), patch(10_000, b"x"))
+    late = compaction(store)
+    run(store, write(NAME, b"header"))
+    version = store.version
+    run(store, *late)
+    store = restored(store.snapshot())
+    run(store, write(NAME, b"other"))
+    assert joined(restored(store.snapshot()).history.content(version)) == b"header"
+
+
+def test_a_file_of_many_tiny_blobs_is_compacted():
+    store = new_store()
+    tiny = [each for number in range(200) for each in (part(1, b"%03d" % number * 500), seal(1, 1500))]
+    run(store, *tiny, write(NAME, 1))
+    assert is_wasteful(store.table.layouts[NAME])
+    run(store, *compaction(store))
+    assert len(store.lookup(NAME).content) == 1
