@@ -44,6 +44,7 @@ from fileserver.client.past import (
     list_known,
     version_at,
 )
+from fileserver.client.purging import purge_fully
 from fileserver.client.results import (
     File,
     FileInfo,
@@ -81,7 +82,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
-from fileserver.model.keeping.kept import PURGED_AT_ONCE, At, RuleState
+from fileserver.model.keeping.kept import At, RuleState
 from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Log, Read, ReadRange, Stat
 from fileserver.model.values import replace
 
@@ -395,10 +396,7 @@ class Operations:
             yield At(await version_at(self.session, name, at, is_prefix=False))
 
     async def _purge(self, command: Purge) -> int:
-        total = count = await self._change(command)
-        while count == PURGED_AT_ONCE:
-            total += (count := await self._change(command))
-        return total
+        return await purge_fully(command, self.session.call, self._change)
 
     async def _read_with_attributes(self, name: bytes) -> files.File:
         try:

@@ -643,6 +643,14 @@ class RemoveDue:
     upload: bytes = b""
 
 
+@command(71, "note erased", since=4)
+class NoteErased:
+    """Note how many purges a server has erased from its directory (:mod:`fileserver.store.purges`)."""
+
+    server_id: int
+    purges: int
+
+
 @command(61, "compact", since=3)
 class Compact:
     """Replace pieces of a file by equal content (:mod:`fileserver.store.compaction`). The file keeps its version."""
@@ -767,6 +775,7 @@ Command: TypeAlias = (
     | ReportDigest
     | ForgetContent
     | ForgetDeleted
+    | NoteErased
     | RemoveDue
     | Compact
     | StagePiece

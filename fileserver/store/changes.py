@@ -685,6 +685,12 @@ class Changes:
         state = self._state
         state.history.trim(state.clock_us, min(last_version, state.version))
 
+    def note_erased(self, server_id: int, count: int) -> None:
+        """Note how many purges a server has erased from its directory. Only servers propose this."""
+        purges = self._state.purges
+        if server_id >= 0 and purges.erased.get(server_id, 0) < count <= purges.count:
+            purges.erased[server_id] = count
+
     def forget_deleted(self, first_version: int, last_version: int) -> None:
         """Drop deleted content from the history at once. Only servers propose this."""
         self._state.history.forget_deleted(first_version, last_version)

@@ -40,6 +40,7 @@ from fileserver.model.commands import (
     ForgetDeleted,
     ImportFile,
     Increment,
+    NoteErased,
     Patch,
     Prepend,
     PutPart,
@@ -223,6 +224,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             compact(command, changes.administer())
         case ForgetContent():
             changes.forget_content(command.last_version)
+        case NoteErased():
+            changes.note_erased(command.server_id, command.purges)
         case ForgetDeleted():
             changes.forget_deleted(command.first_version, command.last_version)
         case _:

@@ -26,11 +26,13 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import parse_lifecycle
 from fileserver.model.s3.buckets import is_bucket
+from fileserver.model.versions import VERSION_4
 from fileserver.store.changes import Changes
 from fileserver.store.kept.due import Due
 from fileserver.store.kept.dump_view import is_complete, row_from
 from fileserver.store.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.undo import needed_bytes
+from fileserver.store.purges import Purged
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 
@@ -79,7 +81,10 @@ def handle_kept(command: KeptCommand, changes: Changes) -> int:
         case Purge():
             return _purge(command, changes.administer_prefix(command.name))
         case DeleteVersion():
+            state = changes.administer_prefix(command.name)
+            versions = _versions_of(state.kept.find(command.name, command.id), command.id)
             _delete_version(command, changes)
+            _erase(Purged(command.name, state.version, versions), state)
         case RemoveDue():
             _remove_due(command, changes)
         case ImportVersion():
@@ -160,20 +165,43 @@ def _remove_for_good(row: Row, state: State) -> None:
         state.history.purge(version, replaced_by)
 
 
+def _versions_of(row: Row | None, version: int) -> range:
+    """Return the numbers under which the history may have a version: several patches or new times share one row."""
+    if row is None:
+        return range(version, version + 1)
+    return range(0) if row.flags & MARKER else range(row.since or row.id, row.version + 1)
+
+
+def _erase(purged: Purged, state: State) -> None:
+    """Have versions dropped from the history, from the blobs of patched files, and from the servers' directories."""
+    if state.cluster_version < VERSION_4 or not purged.searched:
+        return
+    state.purges.add(purged)
+    table = state.table
+    for name in filter(purged.has_name, table.layouts) if purged.is_prefix else table.layouts.keys() & {purged.name}:
+        state.sealer.table.purged.update(table.layouts[name].partly_used)
+        table.reshaped[name] = None
+
+
 def _purge(command: Purge, state: State) -> int:
     name, index = command.name, state.kept.index
     if command.version == ANY_VERSION:
         found = index.rows_with(name, KEPT | MARKER) if command.is_prefix else index.rows_of(name, mask=KEPT | MARKER)
         rows = [*islice(found, PURGED_AT_ONCE)]
+        purged = Purged(name, state.version, is_prefix=command.is_prefix)
     else:
         row, file = state.kept.find(name, command.version), state.table.get(name)
         if file is not None and file.version == (command.version if row is None else row.version):
             raise Refused(Invalid(Reason.IS_CURRENT))
-        if row is None:
+        # Each server limits its own history, so the result can't depend on whether the history has the version.
+        if row is None and not (state.cluster_version >= VERSION_4 and 0 < command.version < state.version):
             raise Refused(NOT_FOUND)
-        rows = [row]
+        rows = [] if row is None else [row]
+        purged = Purged(name, state.version, _versions_of(row, command.version))
     for row in rows:  # Oldest first, so that no row takes over content. Its charge may change all the same.
         _remove_for_good(state.kept.find(row.name, row.id) or row, state)
+    if len(rows) < PURGED_AT_ONCE:  # Otherwise the client repeats the command.
+        _erase(purged, state)
     return len(rows)
 
 

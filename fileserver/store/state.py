@@ -20,6 +20,7 @@ from fileserver.store.imports import Import
 from fileserver.store.kept.version_table import VersionTable
 from fileserver.store.lock_table import LockTable
 from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
+from fileserver.store.purges import Purges
 from fileserver.store.staging_table import StagingTable
 from fileserver.store.users import UserTable
 
@@ -52,6 +53,7 @@ class State:
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)
     buckets: BucketTable = attrs.field(factory=BucketTable, init=False, repr=False)
     locks: LockTable = attrs.field(factory=LockTable, init=False, repr=False)
+    purges: Purges = attrs.field(factory=Purges, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""
     cluster_version: int = attrs.field(default=1, init=False)
@@ -62,6 +64,12 @@ class State:
     """The work that the current batch has caused so far, as `Changes` counts it."""
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
+
+    def is_purged(self, name: Name, version: int) -> bool:
+        """Return whether a version must not be read from the history, even if its content is still there."""
+        if self.purges.pending and self.purges.covers(name, version):
+            return (file := self.table.get(name)) is None or file.version != version
+        return version in self.history.purged
 
     def rule_set(self) -> RuleSet:
         """Return all rules and the settings of all buckets, in an order that is the same on all servers."""

@@ -91,12 +91,16 @@ class Store(State):
             self.first_date_us = self.first_date_us or batch.date_us
         results = execute_batch(self, session, batch)
         self.history.trim(self.clock_us)
+        if self.purges.pending:
+            self.purges.step(self.history)
         return results
 
     def advance(self, clock_us: int) -> None:
         """Advance the clock; files that are due by ``clock_us`` expire."""
         if self._migration is not None:
             self._finish_migration()
+        if self.purges.pending:
+            self.purges.finish(self.history)
         if clock_us > self.clock_us:
             self.clock_us = clock_us
             if self.table.may_expire and (due := self.table.count_due(clock_us)):
@@ -114,8 +118,11 @@ class Store(State):
 
         Call this until it returns True, and then `advance`, before any other change. A million files can expire at the
         same time. That takes seconds, in which the server has to send heartbeats as well. So does sealing all large
-        files after an upgrade.
+        files after an upgrade, and dropping purged versions from a long history.
         """
+        if self.purges.pending:
+            self.purges.step(self.history)
+            return False
         if self._migration is not None:
             for _ in self._migration:
                 return False
@@ -186,6 +193,7 @@ class Store(State):
 
     def skip_versions(self, date_us: int = 0) -> None:
         """Skip the versions that others may have given out, and begin a new history. 0 is an unknown date."""
+        self.purges.finish(self.history)
         self.version = last_skipped_version(self.version, date_us)
         self.history.restart(self.version + 1)
         for lease in [*self.locks.leases]:  # The skipped changes may have given the locks to others.
@@ -292,6 +300,7 @@ class Store(State):
         The store can change while the chunks are read. Read all of them or call the snapshot's ``close``.
         """
         self._finish_migration()
+        self.purges.finish(self.history)
         return StoreSnapshot(self)
 
     def begin_restore(self) -> StoreRestore:

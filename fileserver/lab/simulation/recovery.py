@@ -28,7 +28,7 @@ from fileserver.model.contents import size_of
 from fileserver.model.files import attributes_bytes
 from fileserver.store.files.history import CHANGE_BYTES, EDITED_SHARE
 from fileserver.store.files.stored_file import StoredFile, as_file
-from fileserver.store.formats.snapshot_chunks import CLIENTS, PURGED, QUOTAS, RULES, USERS
+from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RULES, USERS
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from raftnode.storage.errors import EntriesGone, LogCorrupt
@@ -227,7 +227,7 @@ class _Recovery:
         client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)
         if client_bytes > CLIENT_BYTES_MAX * clients:
             return f"server {server.server_id} keeps {client_bytes} bytes for the numbers of {clients} clients"
-        lasting = CLIENTS, USERS, QUOTAS, RULES, PURGED  # Only the operator removes users, quotas and rules.
+        lasting = CLIENTS, USERS, QUOTAS, RULES, PURGED, ERASED  # Only the operator removes users, quotas and rules.
         state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in lasting)
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
         needed_bytes += sum(starmap(_details_bytes, server.store.table.files.items()))

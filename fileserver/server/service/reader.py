@@ -297,7 +297,7 @@ class Reader:
             return Contents(found, self._backend.clock_us()) if isinstance(found, File) else found or NOT_FOUND
         if file := self._past.version(name, version):
             return Contents(file, self._backend.clock_us())
-        if version in self._store.history.purged:
+        if self._store.is_purged(name, version):
             return Gone(version + 1)
         if file := self._store.history.replaced_file(name, version):
             return Contents(file, 0)
@@ -326,7 +326,7 @@ class Reader:
         if version < history.first_with_content:
             return Gone(history.first_with_content)
         event = next(history.changes(version, version + 1))
-        return Gone(version + 1) if event.content is None or version in history.purged else event
+        return Gone(version + 1) if event.content is None or self._store.is_purged(event.name, version) else event
 
     # Administration
 

@@ -119,7 +119,7 @@ class Watches:
         if query.with_content:
             events = store.history.changes(after + 1, after + 1 + PAGE_ITEMS)
             first = next((event for event in events if event.name.startswith(readable)), None)
-            if first is not None and self._lacks_content(first, store.version):
+            if first is not None and self._lacks_content(first):
                 return Gone(first.version + 1)
         topic = self._join(query.prefix)
         watch = Subscription(caller, deliver, query.with_content, topic, after + 1, after, query.with_commits, readable)
@@ -173,7 +173,7 @@ class Watches:
         """Return the next events, if any. After an error, the watch can't continue."""
         events: list[Event] = []
         commits: list[int] = []
-        size, purged = 0, self._store.history.purged
+        size, purged = 0, self._store.history.purged or self._store.purges.pending
         if not watch.has_everything:
             candidates = self._candidates(watch)
             if watch.next_version < self._oldest(watch.with_content):
@@ -183,7 +183,7 @@ class Watches:
                 return prefixes
             for event in candidates:
                 may_lack = watch.with_content and (event.content is None or purged)  # This saves a call for most.
-                if may_lack and self._lacks_content(event, watch.began_at) and event.name.startswith(prefixes):
+                if may_lack and self._lacks_content(event) and event.name.startswith(prefixes):
                     if events:
                         break
                     # A client that continues after the first error gets the second, and doesn't try for ever.
@@ -207,13 +207,9 @@ class Watches:
         self.resume(watch)
         return EventPage(events, 0 if watch.with_content else self._backend.clock_us(), commits)
 
-    def _lacks_content(self, event: Event, began_at: int) -> bool:
-        """Return whether the content of an event is gone for a watch that began at this version of the store.
-
-        A watch that was open at the time of the change gets purged content too, so that a purge never interrupts it.
-        """
-        is_purged = event.size > 0 and event.version <= began_at and event.version in self._store.history.purged
-        return is_purged or event.content is None
+    def _lacks_content(self, event: Event) -> bool:
+        """Return whether the content of an event is gone."""
+        return event.content is None or (event.size > 0 and self._store.is_purged(event.name, event.version))
 
     def _readable(self, watch: Subscription) -> tuple[Name, ...] | Error:
         """Return the prefixes whose events a watch gets. Permissions may have changed since it began."""

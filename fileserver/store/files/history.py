@@ -32,8 +32,8 @@ Theory of operation
 
 Invariants
     ``first_version <= first_with_content``. The changes from ``first_version`` on are kept. None before
-    ``first_with_content`` has its content; a later one lacks it only for the reasons above, or after `forget_deleted`.
-    Both are the first versions of rows. No run outlasts the last change that refers to it.
+    ``first_with_content`` has its content; a later one lacks it only for the reasons above, or after `forget_deleted`
+    or a purge. Both are the first versions of rows. No run outlasts the last change that refers to it.
 """
 
 from __future__ import annotations
@@ -457,8 +457,34 @@ class History:
             self.runs.release(self.replaced_runs.pop(version)[0], version)
 
     def purge(self, version: int, until: int) -> None:
-        """Hide a version that the change ``until`` has replaced. Open watches may still need its content."""
+        """Hide a version that the change ``until`` has replaced. Its content stays."""
         if self.limit_bytes and until >= self.first_with_content:
+            self.purged[version] = self.next_version
+
+    def drop_written(self, change: int, now: int) -> None:
+        """Drop the content of a change for a purge at the version ``now``."""
+        place = bisect_right(self._starts, change) - 1
+        row = self.rows[place]
+        if len(row) != WRITES_FIELDS and isinstance(row[2], int):
+            self._drop_run(row[2], change, now)
+        elif content := self.content(change):
+            self._forget_write(change)
+        elif content is not None:  # An empty file has no secret for which a watch would have to end.
+            self.purged[change] = self.next_version
+
+    def drop_replaced(self, change: int, now: int) -> None:
+        """Drop what a change has replaced for a purge at the version ``now``."""
+        version = self._take_replaced(change)
+        _VERSIONS[1].pack_into(self._replaced_versions, self._offset_of(change), 0)
+        if change in self.replaced_runs:
+            self._drop_run(self.replaced_runs[change][0], version, now)
+
+    def _drop_run(self, number: int, version: int, now: int) -> None:
+        """Drop the run of a purged version. If a current file had the same bytes, only hide that version."""
+        run = self.runs.by_number.get(number)
+        if run is not None and run.name is None and run.last_version <= now:
+            self.runs.remove(number)
+        elif run is not None:
             self.purged[version] = self.next_version
 
     def deleted_bytes(self, change: int) -> int:
@@ -523,6 +549,13 @@ class History:
                 searched = 0
                 yield version, None
 
+    def names_backwards(self, versions: range) -> Iterator[tuple[int, tuple[Name, ...]]]:
+        """Yield the first version and the names of each row with content that has any of these changes."""
+        first = max(bisect_right(self._starts, versions[0]) - 1, self._gone) if versions else len(self.rows)
+        for place in reversed(range(first, bisect_right(self._starts, versions.stop - 1))):
+            row = self.rows[place]
+            yield self._starts[place], row[0] if len(row) == WRITES_FIELDS else row[1:2]
+
     def has_content(self, version: int) -> bool:
         """Return whether the content of a change is kept."""
         if not self.first_with_content <= version < self.next_version:
@@ -556,16 +589,22 @@ class History:
         """Return a version whose own change lacks its content, if a later one has replaced it; without attributes."""
         if not 0 < version < self.next_version or self.has_content(version):
             return None
+        for change in self.changes_replacing(name, version):
+            run, size = self.replaced_runs.get(change, (None, 0))
+            content = self._replaced_content(change) if run is None else self.runs.slice(run, 0, size)
+            if content is not None:
+                return File(version, 0, size_of(content), content)
+        return None
+
+    def changes_replacing(self, name: Name, version: int) -> Iterator[int]:
+        """Yield the changes with content that have replaced or removed a version of a file."""
         pattern, offset = _VERSIONS[1].pack(version), -1
         # A match can straddle two versions, and after imports several changes can have replaced the same version.
         while (offset := self._replaced_versions.find(pattern, offset + 1)) >= 0:
             if offset % _VERSION_BYTES == 0:
                 change = self.first_version + offset // _VERSION_BYTES
-                run, size = self.replaced_runs.get(change, (None, 0))
-                content = self._replaced_content(change) if run is None else self.runs.slice(run, 0, size)
-                if content is not None and next(self.changes(change, change + 1)).name == name:
-                    return File(version, 0, size_of(content), content)
-        return None
+                if self.replaced_by(change) and next(self.changes(change, change + 1)).name == name:
+                    yield change
 
     def replaced_version(self, name: Name) -> int:
         """Return the version of a file that `replaced_file` finds; 0 if there is none. This searches all rows."""

@@ -55,6 +55,7 @@ from fileserver.store.formats.snapshot_chunks import (
     CURRENT_RUNS,
     DATE,
     END,
+    ERASED,
     FILE_OVERHEAD_BYTES,
     FILES,
     FLAGGED,
@@ -136,6 +137,7 @@ class StoreSnapshot:
         self._history = state.history.copy()
         self._kept = KeptSnapshot(state)
         self._dates = state.first_date_us, state.date_us
+        self._purges = state.purges.count, *sorted(state.purges.erased.items())
         self._next_blob = state.sealer.next_number
         self._writer = PieceWriter(state.cluster_version)
         self._chunks = self._all_chunks()
@@ -178,12 +180,16 @@ class StoreSnapshot:
         while files := self._view.next_slice(FILES_PER_CHUNK):
             yield from _file_chunks(files, self._writer)
             yield from attribute_chunks(files)
-            current_versions.update([file.version for _, file in files])
+            # A change shares large content through its run. If it has loose bytes, compaction has rewritten the file.
+            has_runs = self._history.runs.separates_large
+            current_versions.update([it.version for _, it in files if not (has_runs and type(it.content) is tuple)])
         yield from self._kept.chunks(self._writer)
         yield from history_chunks(self._history, current_versions, self._writer)
         purged = iter(self._history.purged.items())
         while pairs := [*islice(purged, CLIENTS_PER_CHUNK)]:
             yield cbor2.dumps((PURGED, *pairs))
+        if self._purges[0]:
+            yield cbor2.dumps((ERASED, *self._purges))
         yield cbor2.dumps((END,))
 
 
@@ -426,6 +432,11 @@ class StoreRestore:
         require_numbers(*chain(*fields))
         self._begun_history().purged.update(fields)
 
+    def _read_erased(self, fields: list[Any]) -> None:
+        count, *pairs = fields
+        require_numbers(count, *chain(*pairs))
+        self._state.purges.count, self._state.purges.erased = count, dict(pairs)
+
     def _read_history(self, fields: list[Any]) -> None:
         if self._history_totals is not None:
             raise BadSnapshot("the history begins twice")
@@ -509,6 +520,7 @@ class StoreRestore:
         RULES: _read_rules,
         ROWS: _read_rows,
         PURGED: _read_purged,
+        ERASED: _read_erased,
         HISTORY: _read_history,
         RUN: _read_run,
         CURRENT_RUNS: _read_current_runs,

@@ -32,6 +32,7 @@ Theory of operation
     ``LEASES``      for each lease an array of its word, user and deadline; since cluster version 3
     ``CLAIMS``      for each claim of these leases an array of identity, lease, name, encoded spans, and whether it is
                     an orphan and wanted
+    ``ERASED``      the number of purges, and pairs of a server and how many it has erased; since cluster version 4
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
@@ -88,6 +89,7 @@ ROWS: Final = 27
 PURGED: Final = 28
 LEASES: Final = 40
 CLAIMS: Final = 41
+ERASED: Final = 71
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

@@ -19,6 +19,7 @@ from fileserver.store.files.history import History
 from fileserver.store.kept.past import after_entry, folder_of
 from fileserver.store.kept.row import CURRENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.row_index import RowIndex
+from fileserver.store.purges import Purges
 from fileserver.store.state import State
 
 _FILES_AT_ONCE: Final = 50
@@ -61,6 +62,9 @@ def readable_versions(state: State, name: Name, before: int) -> Iterator[Version
     lasting = _versions_of(index, name, state.table.get(name), before - 1)
     numbered = ((each.file.version, each) for each in lasting if each.file.version < before)
     recent = _recent_versions(state.history.copy(), name, before)
+    if state.purges.pending:
+        pending = Purges(pending=[*state.purges.pending])  # The copy of the history won't lose these versions.
+        recent = ((version, None if pending.covers(name, version) else each) for version, each in recent)
     deletion = None
     for _, group in groupby(merge(numbered, recent, key=itemgetter(0), reverse=True), itemgetter(0)):
         found = [each for _, each in group if each is not None]

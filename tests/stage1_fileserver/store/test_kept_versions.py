@@ -442,7 +442,7 @@ def test_the_history_doesnt_offer_what_was_purged():
     store = new_store(History(40_000, 1))
     run(store, write(b"s/a", b"older"), write(b"s/a", b"secret"), keep(), write(b"s/a"), propose(Purge(b"s/a", 2)))
     assert [each.file.version for each in readable_versions(restored(store.snapshot()), b"s/a", 9) if each] == [3, 1]
-    assert run(store, propose(Purge(b"s/a", 2))) == [NOT_FOUND]
+    assert run(store, propose(Purge(b"s/a", 2)), propose(Purge(b"s/a", 99))) == [0, NOT_FOUND]
     for _ in range(600):
         run(store, write(b"x"))
     assert not store.history.purged

@@ -12,6 +12,7 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import NoSuchFileError
+from fileserver.client.purging import purge_fully
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import (
@@ -32,7 +33,7 @@ from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.commands import ANY_VERSION, Check, Purge, Revert, RevertAll
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.keeping.kept import PURGED_AT_ONCE, Version
+from fileserver.model.keeping.kept import Version
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import encode_version
@@ -126,10 +127,7 @@ async def _purge(request: Request, session: RequestSession, command: Purge) -> R
     if has_conditions(request.headers):
         raise Problem(HTTPStatus.BAD_REQUEST, "purging takes no conditions; leave out the If- headers")
     session.author = author(request)
-    total, count = 0, PURGED_AT_ONCE
-    while count == PURGED_AT_ONCE:
-        count = expect(int, await session.change(command))
-        total += count
+    total = await purge_fully(command, session.call, session.change)
     return Response(HTTPStatus.NO_CONTENT, {"Version-Count": str(total)})
 
 

@@ -11,6 +11,7 @@ From cluster version 3 on, only small content can make a server forget changes, 
 it is replaced. A change may lack its content if that is too large for the limit. Large content may also go once no
 file has it any more, if it exceeds the limit together with the large content that files have lost since.
 What a patch has replaced may go at any time, but never makes a server forget anything else.
+A purge may take the versions with it that share their content with a purged one.
 """
 
 from __future__ import annotations
@@ -153,12 +154,27 @@ class HistoryChecker:
             version = model.moved.get(version, loss[0])
         return None
 
+    def _shares_purged(self, version: int) -> bool:
+        """Return whether appends, renames or patches connect a version that isn't current with a purged one."""
+        model = self._model
+
+        def last_of(each: int) -> int:
+            while each in model.replaced:
+                by = model.replaced[each][0]
+                if not (each in model.moved or by in model.edits or model.changes[by].what is EventKind.APPEND):
+                    break
+                each = model.moved.get(each, by)
+            return each
+
+        purged = model.kept.purged
+        return version in purged or (version in model.replaced and last_of(version) in map(last_of, purged))
+
     def _may_lack(self, version: int, kept: Kept) -> bool:
         """Return whether a version may be gone although its change, or the one that replaced it, isn't."""
         model = self._model
         if not kept.separates_large or version not in model.changes:
             return False
-        if self.limits_vary:
+        if self.limits_vary or self._shares_purged(version):
             return True
         change = model.changes[version]
         if self._is_too_large(change.written) and version not in model.links:

@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeAlias
 import attrs
 
 from fileserver.lab.simulation.checks.file_state import FileState
-from fileserver.lab.simulation.checks.kept import Effect, KeptModel
+from fileserver.lab.simulation.checks.kept import Effect, Entry, KeptModel
 from fileserver.lab.simulation.checks.leases import LeasesModel
 from fileserver.lab.simulation.checks.requests import (
     CACHED,
@@ -693,7 +693,10 @@ class FilesModel:
             case c.Purge():
                 return self._purge(command)
             case c.DeleteVersion():
-                return self._delete_version(index, command)
+                entry = kept.find(name, command.id)
+                if (outcome := self._delete_version(index, command)) == 0:
+                    self._erase_one(name, entry, command.id)
+                return outcome
         if not command.version:
             kept.drop_if_unused(name)
         elif (entry := kept.find(name, command.version)) and kept.is_due(name, entry, self.clock_us):
@@ -738,16 +741,34 @@ class FilesModel:
         if command.version == ANY_VERSION:
             found = kept.under(name) if command.is_prefix else [(name, entry) for entry in kept.of(name)]
             found = [each for each in found if each[1].kind is not VersionKind.CURRENT][:PURGED_AT_ONCE]
+            names = [it for it in self.past if it.startswith(name)] if command.is_prefix else [name]
+            self._erase(names if len(found) < PURGED_AT_ONCE else [], 1, self.version)
         else:
             entry = kept.find(name, command.version)
             if 0 < self.past[name][-1].version == (entry.version if entry else command.version):
                 return Invalid(Reason.IS_CURRENT)
-            if entry is None:
+            if entry is None and not (self.cluster_version >= 4 and 0 < command.version < self.version):
                 return NOT_FOUND
-            found = [(name, entry)]
+            found = [(name, entry)] if entry else []
+            self._erase_one(name, entry, command.version)
         for each in found:
             kept.purge(*each)
         return len(found)
+
+    def _erase_one(self, name: bytes, entry: Entry | None, version: int) -> None:
+        if entry is None:
+            self._erase([name], version, version)
+        elif entry.kind is not VersionKind.MARKER:
+            self._erase([name], entry.since, entry.version)
+
+    def _erase(self, names: list[bytes], first: int, last: int) -> None:
+        """Purge the history of some files from one version to another, except for their current versions."""
+        self.kept.purged |= {
+            version
+            for version, it in self.changes.items()
+            if self.cluster_version >= 4 and first <= version <= last and it.name in names
+            if it.left.version not in (0, self.past[it.name][-1].version)
+        }
 
     def _delete_version(self, index: int, command: c.DeleteVersion) -> int | Error:
         """Remove a version or a marker. If it was the latest, the entry before it takes its place."""

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from fileserver.model.commands import Patch, SetQuota, Write
+from fileserver.model.commands import Patch, Purge, Revert, SetQuota, SetRule, Write
 from fileserver.model.contents import as_content, bytes_of
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.resources.compactor import Compactor
@@ -67,6 +67,21 @@ async def test_only_the_leader_compacts_and_only_what_is_worth_it(server: Subjec
 async def test_hidden_bytes_do_not_block_a_quota(server: Subject) -> None:
     server.backend.apply(SetQuota(b"", MIB + 2 * PAGE, 0))
     server.patch(2)
+    assert await server.pieces_after_look() == 1
+
+
+async def test_a_file_that_was_reverted_past_many_patches_is_compacted(server: Subject) -> None:
+    server.backend.apply(SetRule(b"", 1, 0, 0))
+    server.patch(100)
+    server.backend.apply(Revert(b"db", 90))
+    assert await server.pieces_after_look() == 1
+    assert bytes_of(server.store.lookup(b"db").content) == CONTENT
+
+
+async def test_a_purge_frees_the_blob_that_has_overwritten_bytes(server: Subject) -> None:
+    server.patch(1)
+    assert await server.pieces_after_look() == 3
+    server.backend.apply(Purge(b"db"))
     assert await server.pieces_after_look() == 1
 
 

@@ -94,12 +94,12 @@ def test_a_new_watch_doesnt_replay_purged_content(client):
     assert b"CHANGE 3 write" in Client(client.server).asks(b"follow 0\n")
 
 
-def test_a_purge_doesnt_interrupt_an_open_watch(client):
+def test_an_open_watch_gets_no_purged_content_either(client):
     assert client.asks(b"watch\n") == b"WATCH 5\r\n"
     apply(client, Write(b"s/a", b"secret"), Write(b"s/a", b"public"), Purge(b"s/a", 6), seconds=30)
     assert 6 in client.backend.store.history.purged
     client.service.watches.index_events()
-    assert client.takes_all().splitlines()[1::2] == [b"secret", b"public"]
+    assert client.takes_all().split()[::2] == [b"ERR_BUSY", b"5"]
 
 
 def test_one_version_is_found_by_its_id(client):
