@@ -11,7 +11,7 @@ flushed. Without a blank file, the log continues past the end of the current seg
 
 If the disk is full, the save is repeated with the space of the reserve (:mod:`raftnode.storage.reserve`).
 
-Threads: ``save``, ``reset`` and ``close`` must be called from one thread. ``prepare_next``, ``compact`` and ``read``
+Threads: ``save``, ``reset``, ``retire`` and ``close`` need one thread. ``prepare_next``, ``compact`` and ``read``
 may run in others at the same time. A lock protects the list of segments and the index. The blank file is handed over by
 setting one attribute, which only ``prepare_next`` fills and only ``save`` clears.
 """
@@ -432,6 +432,37 @@ class SegmentedLog:
             with contextlib.suppress(DiskFull):
                 self._start_segment(self._blank, encode_body(self._hard_state, ()))
             self._no_room_to_save = False  # No save waits for room.
+
+    def retire(self) -> bool:
+        """Continue in a file that has never held entries, and recycle no earlier one.
+
+        Return False if the disk is full. Raises DiskFailed.
+        """
+        with self._prepare_lock:
+            self._spares.first_number = self._segments[-1].number + 1
+            self.remove_spares()
+            try:
+                if (blank := self._blank) is not None and blank.is_reused:
+                    self._blank = None
+                    discard(self._filesystem, blank)
+                if self._blank is None:  # The log hasn't outgrown its segment, so the size doesn't double.
+                    size_bytes = self._segment_bytes or next_size_bytes(self._position.capacity_bytes // 2)
+                    self._blank = make_blank(self._filesystem, self._directory, size_bytes, write_zeros=False)
+                self._start_segment(self._blank, encode_body(self._hard_state, ()))
+            except DiskFull:
+                self._no_room_to_save = False  # No save waits for room.
+                return False
+            except OSError as error:
+                if error.errno not in FULL_ERRORS:
+                    raise self._health.failed("preparing a segment in", self._directory, error) from error
+                return False
+        return True
+
+    @property
+    def has_retired(self) -> bool:
+        """Whether any segment from before the last call of `retire` is left."""
+        with self._segments_lock:
+            return self._segments[0].number < self._spares.first_number
 
     def reset(self, index: int, term: int) -> None:
         """Empty the log, which then continues after this entry. Raises the same errors as save."""

@@ -131,11 +131,16 @@ class SpareSegments:
         self._directory = directory
         self._paths: deque[Path] = deque()
         """Oldest first."""
+        self.first_number = 0
+        """Earlier segments are removed instead of kept."""
         self._lock = threading.Lock()
 
     def keep(self, segment: Path) -> None:
         """Take a segment out of the log. Keep at most SPARES_MAX. Raises OSError, and the segment stays then."""
         with self._lock:
+            if (segment_number(segment.name) or 0) < self.first_number:
+                self._filesystem.unlink(segment)
+                return
             path = segment.with_suffix(".tmp")
             self._filesystem.rename(segment, path)
             self._paths.append(path)
