@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import cache, partial
 
 import attrs
@@ -12,8 +13,9 @@ import attrs
 from fileserver.backup.batches import Change, Sender, cluster_version_of
 from fileserver.backup.dumps import Dump, dump_of
 from fileserver.backup.progress import Progress
-from fileserver.client import Client
+from fileserver.client import Client, UnsupportedError
 from fileserver.client.arguments import encode_prefix
+from fileserver.client.session import rule_set_in, run
 from fileserver.model import queries
 from fileserver.model.commands import Write
 from fileserver.model.files import (
@@ -39,6 +41,8 @@ class Copied:
     """How many of them have lost attributes, because the target's cluster version has none."""
     lost: Sequence[Name] = ()
     """The files that the source can't read."""
+    has_left_rules: bool = False
+    """Whether the source has rules or policies for these files."""
 
 
 def copy(source: Client, target: Client, prefix: bytes, progress: Progress) -> Copied:
@@ -47,7 +51,10 @@ def copy(source: Client, target: Client, prefix: bytes, progress: Progress) -> C
     They expire there when they do in the source. Those that expire in the meantime are left out.
     """
     with dump_of(source, queries.Dump(encode_prefix(prefix))) as dump:
-        return _copy(dump, target, progress)
+        copied = _copy(dump, target, progress)
+    with suppress(UnsupportedError):  # Such a release has no rules.
+        copied.has_left_rules = bool(rule_set_in(run(source.session.call(queries.ListRules(encode_prefix(prefix))))))
+    return copied
 
 
 def _copy(dump: Dump, target: Client, progress: Progress) -> Copied:
