@@ -91,12 +91,16 @@ def naming(subject: str = "") -> Iterator[None]:
         raise
 
 
+def status_of(client: Client) -> Mapping[str, Any]:
+    """Return the status of a server. Unlike `Client.status`, this waits for a leader."""
+    return expect(Status, run(client.session.call(GetStatus()))).values
+
+
 def cluster_version_of(client: Client) -> int:
     """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little."""
     deadline = time.monotonic() + _UPGRADE_SECONDS
     while True:
-        # Unlike `Client.status`, this waits for a leader.
-        status: Mapping[str, Any] = expect(Status, run(client.session.call(GetStatus()))).values
+        status = status_of(client)
         version = int(status.get("cluster_version", 1))
         if version == status.get("supported_version", 1) or time.monotonic() > deadline:
             return version

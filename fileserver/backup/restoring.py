@@ -4,24 +4,28 @@ The file is read twice: first to check all of it, then to send its contents. Eac
 may fail at any time, and an interrupted restore can be repeated with the same file
 (:mod:`fileserver.store.imports`). What comes through a pipe is kept in a temporary file in between: the cluster can't
 undo an import, so nothing is sent until the backup is known to be complete.
+
+Before the import ends, the cluster's files and kept versions are counted and compared with those of the backup.
 """
 
 from __future__ import annotations
 
+import math
 import shutil
 import tempfile
 import time
-from collections import Counter
-from collections.abc import Iterator
+from bisect import bisect_right, insort
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from itertools import islice, starmap
-from typing import BinaryIO, Final
+from typing import Any, BinaryIO, Final, TypeAlias
 
 import attrs
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
-from fileserver.backup.batches import Change, Sender, cluster_version_of, naming
+from fileserver.backup.batches import Change, Sender, cluster_version_of, naming, status_of
 from fileserver.backup.dumps import Dump, Interrupted, dump_in
 from fileserver.backup.progress import Progress
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
@@ -29,13 +33,18 @@ from fileserver.client.session import run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, Proposal, SetRule
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
+from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
-from fileserver.store.kept.dump_view import SEPARATOR, gap_without
+from fileserver.store.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
+from fileserver.store.kept.row import HAS_CONTENT, KEPT
 
 _BUFFER_BYTES: Final = 1024 * 1024
 _ATTEMPTS: Final = 3
 """How often to send a file that is too large to be held in memory."""
+_COUNT_SECONDS: Final = 2.0
+_POLL_SECONDS: Final = 0.1
+
+_Filter: TypeAlias = Callable[[Name, File], bool]
 
 
 class NotEmpty(Exception):
@@ -50,6 +59,32 @@ class ClusterTooOld(Exception):
         self.has_rules: Final = has_rules
 
 
+@attrs.define
+class Tally:
+    """What a cluster must have after a restore."""
+
+    lasting_files: int = 0
+    expiring_files: int = 0
+    shortest_exptime: float = math.inf
+    kept_versions: int = 0
+
+    def add(self, name: Name, file: File) -> None:
+        """Count a file or a row of a dump. Raises ValueError."""
+        if SEPARATOR in name:
+            self.kept_versions += bool(row_named(name).flags & KEPT)
+        elif file.deadline_us:
+            self.expiring_files += 1
+            self.shortest_exptime = min(self.shortest_exptime, file.exptime(0))
+        else:
+            self.lasting_files += 1
+
+    def missing_in(self, status: Mapping[str, Any]) -> tuple[int, int]:
+        """Return how many files and kept versions a new cluster lacks, not counting files that may have expired."""
+        files = self.lasting_files + (self.expiring_files if status.get("clock", 0) < self.shortest_exptime else 0)
+        kept_versions = status.get("space", {}).get("kept_versions", 0)
+        return max(files - status.get("files", files), 0), max(self.kept_versions - kept_versions, 0)
+
+
 @attrs.frozen
 class Backup:
     """The description of a backup file."""
@@ -62,12 +97,16 @@ class Backup:
     checksum: str
     has_details: bool
     """Whether its files have dates and attributes."""
+    tally: Tally
     lost: tuple[Name, ...] = ()
     """The files that it lacks, because their content was lost when it was made. They aren't counted in `files`."""
     lost_versions: tuple[Name, ...] = ()
-    """The names of the kept versions that it lacks for the same reason."""
+    """The kept versions that it lacks for the same reason, named as in a dump."""
     has_lost_dates: bool = False
     """Whether it was restored into a cluster whose version has no dates."""
+    missing_files: int = 0
+    """With `missing_versions`, how much of the backup the cluster lacked at the end of the restore."""
+    missing_versions: int = 0
 
 
 def check(file: BinaryIO) -> Backup:
@@ -81,10 +120,12 @@ def check(file: BinaryIO) -> Backup:
         settings = ClusterSettings.parse(dump.head.settings)
     except ValueError as error:
         raise BadBackup("its users or quotas are malformed") from error
+    tally = Tally()
     try:
-        for _ in dump.pages():
-            pass
-    except ProtocolError as error:
+        for page in dump.pages():
+            for each in page.files:
+                tally.add(*each)
+    except (ProtocolError, ValueError) as error:
         raise BadBackup("its files are malformed") from error
     while archive.read(_BUFFER_BYTES):
         pass
@@ -94,8 +135,8 @@ def check(file: BinaryIO) -> Backup:
         raise BadBackup("its kept versions are malformed") from error
     settings = attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=[*settings.rule_set.gaps, *gaps]))
     files, checksum = dump.head.files - settings.rows - len(dump.lost), archive.checksum.hex()
-    lost = tuple(dump.lost), tuple(name for name, _ in gaps)
-    return Backup(dump.head.version, files, settings, checksum, archive.has_details, *lost)
+    lost = tuple(dump.lost), tuple(dump.lost_versions)
+    return Backup(dump.head.version, files, settings, checksum, archive.has_details, tally, *lost)
 
 
 def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
@@ -111,17 +152,22 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
             return restore(client, copy, progress)
     start = file.tell()
     backup = check(file)
-    file.seek(start)
+
+    def read() -> Dump:
+        file.seek(start)
+        return dump_in(ArchiveReader(file))
+
     cluster_version = cache(partial(cluster_version_of, client))
     if backup.settings.rule_set and cluster_version() < KEPT_VERSIONS_SINCE:
         raise ClusterTooOld(has_rules=True)
     if backup.has_details and cluster_version() < REAL_FILES_SINCE:
         # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
-        imports = _imports(dump_in(ArchiveReader(file)), with_dates=False)
+        imports = _imports(read(), cluster_version())
         if any(Proposal((each,)).needed_version > cluster_version() for each, _ in imports):
             raise ClusterTooOld
-        file.seek(start)
         backup = attrs.evolve(backup, has_lost_dates=True)
+    orphans = [*_orphans(read(), backup.lost_versions)] if backup.lost_versions else []
+    backup.tally.kept_versions -= len(orphans)
     name = backup.checksum.encode()
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
     if base < backup.version and cluster_version() < RECENT_IMPORTS_SINCE:
@@ -133,11 +179,49 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
             if rules := [SetRule(it.prefix, int(it.state)) for it in backup.settings.rule_set.rules if it.state]:
                 run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
-        _send_files(Sender(client, progress), file, with_dates=not backup.has_lost_dates)
+        version = cluster_version() if backup.has_details else 1
+        for is_wanted in _passes(backup, {*orphans}):
+            _send_files(Sender(client, progress), read, partial(_imports, cluster_version=version, is_wanted=is_wanted))
+        files, versions = _missing(client, backup.tally)
         _end(client, name, backup.settings)
     except (NoSuchFileError, VersionError) as error:
         raise NotEmpty from error
-    return backup
+    lost_versions = *backup.lost_versions, *orphans
+    return attrs.evolve(backup, lost_versions=lost_versions, missing_files=files, missing_versions=versions)
+
+
+def _orphans(dump: Dump, lost: Collection[Name]) -> Iterator[Name]:
+    """Yield the kept versions that would take their content from a lost one."""
+    lost_ids = defaultdict[Name, list[int]](list)
+    for row in map(row_named, lost):
+        insort(lost_ids[row.name], row.id)
+    holders: dict[Name, int] = {}  # The id of the nearest newer row with content. Newer rows come first.
+    for name in (name for page in dump.pages() for name, _ in page.files if SEPARATOR in name):
+        row = row_named(name)
+        ids = lost_ids.get(row.name, [])
+        if ids and row.flags & HAS_CONTENT:
+            holders[row.name] = row.id
+        elif row.flags & KEPT and bisect_right(ids, row.id) < bisect_right(ids, holders.get(row.name, math.inf)):
+            yield name
+
+
+def _passes(backup: Backup, orphans: Collection[Name]) -> list[_Filter]:
+    """Return what to send in each pass over a backup.
+
+    A file that expired before its row had arrived would be kept without its author and its id, so such files go last.
+    """
+    if backup.settings.rows and backup.tally.expiring_files:
+        return [lambda name, file: not file.deadline_us and name not in orphans, lambda _, file: file.deadline_us > 0]
+    return [lambda name, _: name not in orphans]
+
+
+def _missing(client: Client, tally: Tally) -> tuple[int, int]:
+    """Return how many files and kept versions the cluster lacks. After a failover, its status may lag for a moment."""
+    driver = client.session.driver
+    deadline = driver.now() + _COUNT_SECONDS
+    while any(missing := tally.missing_in(status_of(client))) and driver.now() < deadline:
+        run(driver.sleep(_POLL_SECONDS))
+    return missing
 
 
 def _end(client: Client, name: bytes, settings: ClusterSettings) -> None:
@@ -151,18 +235,17 @@ def _end(client: Client, name: bytes, settings: ClusterSettings) -> None:
             raise
 
 
-def _send_files(sender: Sender, file: BinaryIO, *, with_dates: bool) -> None:
+def _send_files(sender: Sender, read: Callable[[], Dump], imports: Callable[[Dump], Iterator[Change]]) -> None:
     """Send all files. Read a large one again if its server fails."""
-    start, failures = file.tell(), Counter[int]()
+    failures = Counter[int]()
     while True:
-        dump = dump_in(ArchiveReader(file))
+        dump = read()
         try:
-            return sender.send_all(islice(_imports(dump, with_dates=with_dates), sender.count, None), dump.pieces)
+            return sender.send_all(islice(imports(dump), sender.count, None), dump.pieces)
         except Interrupted:
             failures[sender.count] += 1
             if failures[sender.count] == _ATTEMPTS:
                 raise
-            file.seek(start)
 
 
 @contextmanager
@@ -180,12 +263,15 @@ def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
         yield copy
 
 
-def _imports(dump: Dump, *, with_dates: bool) -> Iterator[Change]:
+def _imports(dump: Dump, cluster_version: int, is_wanted: _Filter = lambda *_: True) -> Iterator[Change]:
+    """Return the commands that load a dump, with as much as the cluster version can store."""
+
     def command(name: Name, file: File) -> Change:
-        modified_us = file.modified_us if with_dates else 0
+        modified_us = file.modified_us if cluster_version >= REAL_FILES_SINCE else 0
         name, _, details = name.partition(SEPARATOR)
         if details:
+            details = UNBROKEN + details if cluster_version >= VERSION_4 else details
             return ImportVersion(name, file.content, file.version, details, file.attributes, modified_us), file.size
         return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes, modified_us), file.size
 
-    return starmap(command, dump)
+    return starmap(command, filter(lambda each: is_wanted(*each), dump))

@@ -29,7 +29,7 @@ from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.versions import VERSION_4
 from fileserver.store.changes import Changes
 from fileserver.store.kept.due import Due
-from fileserver.store.kept.dump_view import is_complete, row_from
+from fileserver.store.kept.dump_view import UNBROKEN, is_complete, row_from
 from fileserver.store.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.undo import needed_bytes
 from fileserver.store.purges import Purged
@@ -277,18 +277,19 @@ def _import_version(command: ImportVersion, state: State) -> None:
     following, current = kept.index.next_of(name, row.id), state.table.get(name)
     if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.
         return
-    if row.flags & (KEPT | HAS_CONTENT) == KEPT and not _can_supply(following, row):
-        return  # The settings of the backup have a gap for the lost content.
+    is_unbroken = command.details.startswith(UNBROKEN) and state.cluster_version >= VERSION_4
+    if row.flags & (KEPT | HAS_CONTENT) == KEPT and not _can_supply(following, row, is_unbroken=is_unbroken):
+        return  # The restore finds this out when it counts the kept versions.
     if row.flags & HAS_CONTENT and current is not None and (current.version, current.size) == (row.version, row.size):
         row = row._replace(content=current.content)
     kept.put(row if following is None else row._replace(name=following.name))
 
 
-def _can_supply(following: Row | None, row: Row) -> bool:
+def _can_supply(following: Row | None, row: Row, *, is_unbroken: bool) -> bool:
     """Return whether a row is the append or patch that has replaced another, and doesn't follow lost content."""
     return (
         following is not None
         and following.flags & (KEPT | HAS_CONTENT) != 0
-        and (following.since == row.until or following.id != following.version)
+        and (is_unbroken or following.since == row.until or following.id != following.version)
         and following.size >= (needed_bytes(row.content, row.size) if row.flags & EDITED else row.size)
     )

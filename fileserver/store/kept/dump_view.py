@@ -3,6 +3,9 @@
 The name of such a file is the row's name, a tab, and its *details*: the flags, the numbers that a file lacks, and the
 client, separated by commas. No real name has a tab. The cluster clock means nothing to another cluster, so the details
 have an age instead. The rows come in descending order, in which none needs content from a later one.
+
+A row without content takes it from the next row, and purges leave no trace of which row that is. So a restore puts
+`UNBROKEN` in front of the details to say that the backup lacks no row between this one and its content.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from fileserver.store.kept.row_index import RowIndex
 from fileserver.store.kept.undo import is_record
 
 SEPARATOR: Final = b"\t"
+UNBROKEN: Final = b"+"
 _NUMBERS: Final = 8
 _KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, KEPT | EDITED, MARKER, MARKER | BARE)
 
@@ -40,16 +44,22 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
     return row._replace(content=file.content, attributes=file.attributes)
 
 
+def row_named(dumped_name: Name) -> Row:
+    """Return as much of a row as its name in a dump says. Raises ValueError."""
+    name, _, details = dumped_name.partition(SEPARATOR)
+    return row_from(name, details, File(VERSION_MAX - 1, 0, 0, b""), 0)
+
+
 def gap_without(dumped_name: Name) -> tuple[Name, Gap]:
     """Return the gap that a row leaves if its content is lost. Raises ValueError."""
-    name, _, details = dumped_name.partition(SEPARATOR)
-    row = row_from(name, details, File(VERSION_MAX - 1, 0, 0, b""), 0)
-    return name, Gap(BEGINNING, row.gap.end.at_least(row.began))  # Earlier versions may have needed its content.
+    row = row_named(dumped_name)
+    return row.name, Gap(BEGINNING, row.gap.end.at_least(row.began))  # Earlier versions may have needed its content.
 
 
 def has_undo_record(details: bytes) -> bool:
     """Return whether the content that comes with some details is an undo record, whose first piece must stay loose."""
-    return details.partition(b",")[0] in (b"%d" % (KEPT | EDITED), b"%d" % (KEPT | EDITED | NULL))
+    flags = details.removeprefix(UNBROKEN).partition(b",")[0]
+    return flags in (b"%d" % (KEPT | EDITED), b"%d" % (KEPT | EDITED | NULL))
 
 
 def is_complete(row: Row) -> bool:

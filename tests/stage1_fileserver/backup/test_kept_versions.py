@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from io import BytesIO
+from pathlib import Path
 from random import Random
 
+import pytest
+
+from fileserver.backup.batches import status_of
 from fileserver.backup.restoring import check, restore
 from fileserver.backup.saving import save
 from fileserver.client import Client
@@ -15,6 +20,7 @@ from fileserver.model.keeping.kept import At, Version
 from fileserver.model.queries import ListAllVersions, ListRules, Read
 from tests.stage1_fileserver.backup.test_restoring import backup
 from tests.stage1_fileserver.backup.test_saving import Count
+from tests.support.clusters import run_program
 from tests.support.standalone import standalone_server
 
 
@@ -74,3 +80,70 @@ def test_a_lost_version_leaves_a_gap_in_the_past():
     dump = b"SETTINGS %d\r\n%b\r\nDUMP 9 1\r\nLOST s/a\t18,1,1,5,7,8,0,3,\r\nEND\r\n" % (len(settings), settings)
     found = check(backup(dump, has_details=True))
     assert (found.files, found.lost, found.settings.rule_set.gaps) == (0, (), [(b"s/a", ((0, 0), (7, 8)))])
+
+
+@pytest.mark.parametrize("is_patched", [False, True])
+def test_a_purged_version_takes_no_older_ones_with_it(is_patched):
+    file = BytesIO()
+    with standalone_server() as address, Client([address]) as client:
+        client.keep("s/")
+        first = client.write("s/a", "one ")
+        middle = client.patch("s/a", 0, "O") if is_patched else client.append("s/a", "two ")
+        client.append("s/a", "three")
+        client.purge("s/a", middle)
+        save(client, file, Count())
+    file.seek(0)
+    with standalone_server() as address, Client([address]) as client:
+        restore(client, file, Count())
+        assert client.read("s/a", at=first).content == b"one "
+
+
+def backup_with(*rows: bytes, files: tuple[bytes, ...] = ()) -> BytesIO:
+    settings = b"keep 1 0 0 0 0 0 0 0 s/\nrows %d\n" % len(rows)
+    head = b"SETTINGS %d\r\n%b\r\nDUMP 9 %d" % (len(settings), settings, len(files + rows))
+    return backup(b"\r\n".join((head, *files, *rows, b"END\r\n")), has_details=True)
+
+
+APPENDED_TO = b"FILE 2 0 0 s/a\t2,2,2,5,3,8,0,3, @5 {}\r\n"
+
+
+def test_a_version_whose_content_was_in_a_lost_one_is_named_and_left_out():
+    file = backup_with(
+        b"FILE 4 5 0 s/a\t18,4,4,5,5,8,0,5, @5 {}\r\nother",
+        APPENDED_TO,
+        b"FILE 1 3 0 s/a\t18,1,1,5,2,8,0,3, @5 {}\r\nold",
+        b"LOST s/a\t18,3,3,5,4,8,0,4,",
+    )
+    with standalone_server() as address, Client([address]) as client:
+        restored = restore(client, file, Count())
+        assert [each.content for each in everything(client)[1]] == [b"other", b"old"]
+    assert (len(restored.lost_versions), restored.missing_versions) == (2, 0)
+
+
+def test_a_restore_fails_if_the_cluster_lacks_a_version(tmp_path: Path):
+    (tmp_path / "backup").write_bytes(backup_with(APPENDED_TO).read())
+    with standalone_server() as address:
+        done = run_program("fs", "--servers", str(address), "restore", tmp_path / "backup")
+    assert (done.returncode, done.stdout) == (5, "")
+    assert "lacks 0 files and 1 kept version" in done.stderr
+
+
+def test_a_file_that_expires_during_the_restore_keeps_its_author(monkeypatch):
+    class Slow(Count):
+        def add(self, size_bytes: int) -> None:
+            while status_of(client)["files"]:
+                time.sleep(0.05)
+
+    monkeypatch.setattr("fileserver.backup.batches.BATCH_FILES", 1)
+    file = backup_with(b"FILE 2 0 0 s/a\t1,2,2,5,0,0,0,0,anna @5 {}\r\n", files=(b"FILE 2 1 1 s/a @5 {}\r\nx",))
+    with standalone_server() as address, Client([address]) as client:
+        assert restore(client, file, Slow()).missing_files == 0
+        _, kept = everything(client)[0]
+    assert (kept.client, kept.is_null) == (b"anna", False)
+
+
+def test_copy_says_that_it_leaves_rules_behind():
+    with standalone_server() as address, standalone_server() as target, Client([address]) as client:
+        client.keep("s/")
+        ruled, plain = (run_program("fs", "--servers", str(address), "copy", it, "--to", str(target)) for it in "st")
+    assert (ruled.returncode, "rules, kept versions" in ruled.stderr, plain.stderr) == (0, True, "")

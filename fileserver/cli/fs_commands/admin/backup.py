@@ -16,7 +16,7 @@ from fileserver.backup.archive import BadBackup
 from fileserver.backup.copying import copy as copy_files
 from fileserver.backup.dumps import Dump
 from fileserver.backup.new_file import new_file
-from fileserver.backup.restoring import ClusterTooOld, NotEmpty
+from fileserver.backup.restoring import Backup, ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
@@ -185,7 +185,8 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
 
     The files get their versions, dates and attributes back, and their time to live continues. New versions start far
     above those in the backup, so none is used twice. Other clients have to wait until the restore is complete. If it is
-    interrupted, run it again.
+    interrupted, run it again. If the cluster lacks any file or kept version of the backup in the end, the exit status
+    is 5.
 
     If the backup has users, they replace those of the new cluster and sign in with their old tokens.
 
@@ -220,16 +221,27 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
         fail(f"{name}: {error.strerror}")
-    for lost in (*restored.lost, *(name + SEPARATOR for name in restored.lost_versions)):
+    _report(restored, "in a good backup" if check else "restored", as_json=as_json)
+
+
+def _report(restored: Backup, done: str, *, as_json: bool) -> None:
+    """Say what was checked or restored, and fail if the cluster lacks some of it."""
+    for lost in (*restored.lost, *restored.lost_versions):
         warn(f"{_path(lost)}: not in this backup, because its content was lost when the backup was made")
+    if restored.missing_files or restored.missing_versions:
+        what = f"{_count(restored.missing_files, 'file')} and {_count(restored.missing_versions, 'kept version')}"
+        advice = "keep the backup, and restore it into a new cluster whose servers all run this release"
+        fail(f"the restore is incomplete, as the cluster lacks {what}: {advice}", EXIT_STATUS[OutcomeUnknownError])
+    kept = restored.tally.kept_versions
     if as_json:
         users, quotas = len(restored.settings.users), len(restored.settings.quotas)
-        missing = {"lost": [*map(_path, restored.lost)]} if restored.lost else {}
-        print_json(version=restored.version, files=restored.files, users=users, quotas=quotas, **missing)
+        optional = {"kept_versions": kept, "lost": [*map(_path, restored.lost)]}
+        more = {key: it for key, it in optional.items() if it}
+        print_json(version=restored.version, files=restored.files, users=users, quotas=quotas, **more)
         return
-    done = "in a good backup" if check else "restored"
     what = f"{_count(restored.files, 'file')}{_counted(restored.settings)}"
-    note = "" if restored.settings.users else "; the backup has no users"
+    note = f", with {_count(kept, 'kept version')}" if kept else ""
+    note += "" if restored.settings.users else "; the backup has no users"
     note += f"; it lacks {_count(len(restored.lost), 'lost file')}" if restored.lost else ""
     print(f"{what} {done}, as they were at version {restored.version}{note}")
     if restored.has_lost_dates:
@@ -287,7 +299,7 @@ def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_c
 
     Files of the same names are replaced there, and others stay. The copies get new versions, and expire when the
     originals do. They keep their attributes, and the original's date in the attribute mtime. Changes made during the
-    copy aren't copied, nor are users and quotas.
+    copy aren't copied, nor are users, quotas, rules, kept versions and the settings of buckets.
 
     If that cluster has users, sign in there with QUINTET_TO_USER and QUINTET_TO_TOKEN.
     """
@@ -310,4 +322,6 @@ def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_c
     if copied.without_attributes:
         what = f"the attributes of {_count(copied.without_attributes, 'file')} weren't copied"
         print(f"{what}: start all servers of the other cluster with 0.3.0 or later, and copy again", file=sys.stderr)
+    if copied.has_left_rules:
+        warn("rules, kept versions and the settings of buckets weren't copied: only backup and restore move these")
     _fail_if_lost(copied.lost, "copied")
