@@ -61,6 +61,7 @@ from fileserver.model.commands import (
     Patch,
     RequestId,
     Result,
+    ResumeLease,
     SetBucket,
     SetLease,
     SetTags,
@@ -264,7 +265,7 @@ class ConsistencyChecker:
         proposal, commands = applied.proposal, applied.proposal.commands
         if applied.outcome == STAGING_LOST:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
-        if isinstance(commands[0], SetLease) and proposal.author:
+        if isinstance(commands[0], SetLease | ResumeLease) and proposal.author:
             self._lessees[commands[0].lease] = proposal.author.name.decode()
         is_mounted = any(name_in(command).startswith(MOUNTED) for command in commands)
         if applied.is_repetition or is_mounted or name_in(commands[0]).startswith((LOCK, CACHED)):

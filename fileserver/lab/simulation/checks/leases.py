@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import product
 from typing import NamedTuple
 
 from fileserver.lab.simulation.checks.requests import Violation, bytes_in
-from fileserver.model.commands import SetLease, SetLocks
+from fileserver.model.commands import ResumeLease, SetLease, SetLocks
 from fileserver.model.errors import LEASE_LOST, LOCKED, Error
 from fileserver.model.file_locks import Mode, Span, conflict, parse_spans
 from fileserver.store.store import Store
@@ -21,32 +22,61 @@ class ClaimState(NamedTuple):
 
 
 class LeasesModel:
-    """Only living leases are in the model."""
+    """The living leases, and what the expired ones can still get back."""
 
     def __init__(self) -> None:
         self.leases: dict[bytes, tuple[bytes, int]] = {}
         """The user and the deadline of each."""
         self.claims: dict[tuple[int, bytes], ClaimState] = {}
         """By identity and lease."""
+        self.contacts: dict[bytes, tuple[bytes, int]] = {}
+        """For each lease that can be resumed: its user, and the version after its last use."""
+        self._expired_claims: dict[tuple[int, bytes], ClaimState] = {}
 
     def advance(self, clock_us: int) -> None:
         """End the leases that are due, with their claims."""
         if any(deadline_us <= clock_us for _, deadline_us in self.leases.values()):
             self.leases = {word: lease for word, lease in self.leases.items() if lease[1] > clock_us}
+            self._expired_claims |= {key: claim for key, claim in self.claims.items() if key[1] not in self.leases}
             self.claims = {key: claim for key, claim in self.claims.items() if key[1] in self.leases}
 
     def refusal(self, lease: bytes, user: bytes) -> Error | None:
         """Return the error if a user doesn't have a lease."""
         return None if lease in self.leases and self.leases[lease][0] == user else LEASE_LOST
 
-    def set_lease(self, command: SetLease, user: bytes, clock_us: int) -> Error | None:
-        """Begin, renew or end a lease."""
+    def set_lease(self, command: SetLease, user: bytes, clock_us: int, version: int) -> Error | None:
+        """Begin, renew or end a lease. ``version`` is 0 if the cluster can't resume leases yet."""
         may_be_missing = command.is_new or not command.seconds
         if (command.lease in self.leases or not may_be_missing) and (error := self.refusal(command.lease, user)):
             return error
         self.leases[command.lease] = user, clock_us + command.seconds * 1_000_000
         self.advance(clock_us)
+        self._expired_claims = {key: it for key, it in self._expired_claims.items() if key[1] != command.lease}
+        self.contacts[command.lease] = user, version if command.seconds else 0
         return None
+
+    def resume(
+        self, command: ResumeLease, user: bytes, clock_us: int, version: int, versions: Mapping[int, int]
+    ) -> Error | None:
+        """Replace a lease. ``versions`` are those of all files, by identity."""
+        owner, contact = self.contacts.get(command.former, (user, 0))
+        if owner != user or not contact:
+            return LEASE_LOST
+        intact = self.claims | {
+            key: claim
+            for key, claim in self._expired_claims.items()
+            if (versions[key[0]] <= max(contact, command.version) if key[0] in versions else claim.is_orphan)
+        }
+        self.set_lease(SetLease(b"", command.former, 0, False), user, clock_us, version)
+        self.set_lease(SetLease(b"", command.lease, command.seconds, True), user, clock_us, version)
+        self.claims |= {(key[0], command.lease): claim for key, claim in intact.items() if key[1] == command.former}
+        return None
+
+    def note_transaction(self, lease: bytes, version: int, removed: set[int]) -> None:
+        """Note a transaction under a lease, and the identities that it has checked and removed."""
+        self.contacts[lease] = self.leases[lease][0], version
+        for key in {(identity, lease) for identity in removed} & self.claims.keys():
+            self.claims[key] = self.claims[key]._replace(is_orphan=True)
 
     def adds_locks(self, command: SetLocks) -> bool:
         """Return whether a command asks for any byte that its lease doesn't have, or has only shared."""
@@ -66,15 +96,17 @@ class LeasesModel:
         is_orphan = self.claims.get(own, ClaimState()).is_orphan
         if self.adds_locks(command):
             is_orphan = not exists
-            obstacles = {
+            rivals = {
                 key: claim._replace(is_wanted=True)
-                for key, claim in self.claims.items()
+                for key, claim in (self.claims | self._expired_claims).items()
                 if key != own and key[0] == command.identity and not (exists and claim.is_orphan)
                 if any(conflict(*pair) for pair in product(spans, claim.spans))
             }
-            if obstacles:
+            if obstacles := {key: claim for key, claim in rivals.items() if key in self.claims}:
                 self.claims |= obstacles
                 return LOCKED
+            for key in rivals:
+                del self._expired_claims[key]
         self.claims[own] = ClaimState(spans, is_orphan)
         if not spans:
             del self.claims[own]

@@ -61,7 +61,7 @@ from fileserver.store.formats.batches import decode_batch
 Outcome: TypeAlias = int | Error | Aborted
 """A result, with a version in place of a file."""
 _Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
-_Locking: TypeAlias = c.SetLease | c.CheckLease | c.SetLocks
+_Locking: TypeAlias = c.SetLease | c.ResumeLease | c.CheckLease | c.SetLocks
 TAGS = "x-amz-tagging"
 PATH_TOO_LONG = Invalid(Reason.PATH_TOO_LONG, (1024,))
 
@@ -347,6 +347,7 @@ class FilesModel:
                 self.kept.record(effect, version + 1, self.clock_us)
             if versions := range(version + 1, self.version + 1):
                 self.transactions.append(versions)
+            self._note_lease(proposal.commands if proposal.is_transaction else ())
             return self.version if proposal.is_transaction else outcome
         self.version, self._expiring, self.uploads = version, expiring, uploads
         for name, (states, last) in self._undo.items():
@@ -559,8 +560,19 @@ class FilesModel:
         if isinstance(command, c.CheckLease):
             return self.leases.refusal(command.lease, user) or 0
         if isinstance(command, c.SetLease):
-            return self.leases.set_lease(command, user, self.clock_us) or self.version
+            contact = self.version if self.cluster_version >= 4 else 0
+            return self.leases.set_lease(command, user, self.clock_us, contact) or self.version
+        if isinstance(command, c.ResumeLease):
+            versions = {it.identity: it.version for it in self.present().values()}
+            return self.leases.resume(command, user, self.clock_us, self.version, versions) or self.version
         return self.leases.set_locks(command, user, exists=bool(self._locked_file(command))) or self.version
+
+    def _note_lease(self, commands: tuple[c.Command, ...]) -> None:
+        """Tell the leases about a transaction that has succeeded."""
+        if commands and isinstance(commands[0], c.CheckLease) and self.cluster_version >= 4:
+            checked = {it.identity for it in commands if isinstance(it, c.CheckIdentity)}
+            removed = checked - {it.identity for it in self.present().values()}
+            self.leases.note_transaction(commands[0].lease, self.version, removed)
 
     def _locked_file(self, command: c.SetLocks) -> bytes:
         """Return the name of the file that a command leads to; empty if there is none."""
