@@ -6,7 +6,8 @@ append goes to the cluster at once, since only the cluster knows where the file 
 A failed save discards the edits, as Linux does: retrying them later could overwrite what another machine has written
 since. The handles that were open for writing get the error at their next ``close`` or ``fsync``. That is too late
 for a database that has already told its other connections about the data. So if such a save fails while locks are held,
-the file can't be used until all programs have closed it.
+the file can't be used until all programs have closed it. An outage only postpones such a save
+(:mod:`~fileserver.mount.postponed`).
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from fileserver.mount.interface import StatChange
 from fileserver.mount.lease import Lease
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.options import Options
+from fileserver.mount.postponed import Attempts, is_in_intact_database, may_postpone
 from fileserver.mount.remote import CONDITION_FAILED, Remote, failure
 
 PAUSE_SECONDS: Final = 0.5
@@ -75,6 +77,8 @@ class Contents:
         self._on_failure: Final = on_failure
         self._unsaved: Final[dict[Node, None]] = {}
         """The nodes with edits that a program believes to be made. Those of a node that is gone are never saved."""
+        self._postponed: Final[dict[Node, Attempts]] = {}
+        self._is_closing = False
 
     # Reading
 
@@ -128,7 +132,9 @@ class Contents:
         try:
             self._write(node, offset, data)
         except OSError as error:
-            if any(each.edits is not None and each.edits.range_count for each in self._unsaved):
+            if any(
+                each.edits is not None and each.edits.range_count for each in self._unsaved.keys() - self._postponed
+            ):
                 return False
             place = self._options.spool_directory or "the temporary directory"
             self._report(node, f"can't write to {place}: {error.strerror}: make room, or mount with another --spool")
@@ -177,7 +183,8 @@ class Contents:
                 await self._save(node, may_follow=may_follow or node in self._unsaved)
 
     def _check_edit(self, node: Node, size: int) -> None:
-        self._lease.check_writable()
+        if not node.is_taken:  # Shared memory has changed already, and refusing would undo that.
+            self._lease.check_writable()
         _check_usable(node)
         if node.is_gone and not node.is_private:
             raise failure(errno.ESTALE)
@@ -240,6 +247,7 @@ class Contents:
     def discard(self, node: Node) -> None:
         """Drop the edits of a node."""
         self._unsaved.pop(node, None)
+        self._postponed.pop(node, None)
         if node.edits is not None:
             node.edits.close()
             node.edits = None
@@ -258,11 +266,22 @@ class Contents:
         for node in [*self._unsaved]:
             await self._save_unasked(node)
 
+    async def close(self) -> None:
+        """Like `save_all`, but postpone nothing."""
+        self._is_closing = True
+        await self.save_all()
+
+    def has_postponed(self, *, is_lock_lost: bool) -> bool:
+        """Return whether a lock may protect edits that wait for the end of an outage."""
+        return any(
+            not (is_lock_lost and is_in_intact_database(node, self._nodes, self._lease)) for node in self._postponed
+        )
+
     async def _save_unasked(self, node: Node) -> None:
         try:
             await self.save(node)
         except OSError as error:
-            if self._lease.holders and node.handles and not node.is_taken:
+            if self._lease.held and node.handles and not node.is_taken and node not in self._postponed:
                 node.failure = error
 
     async def save_after_pauses(self) -> None:
@@ -278,10 +297,18 @@ class Contents:
     async def _save(self, node: Node, *, may_follow: bool = True) -> None:
         if node.edits is None or node.is_private:
             return
+        # Only a save under the lease is certain not to arrive after its repetition.
+        may_wait = bool(self._lease.held) and node in self._unsaved
+        attempts = self._postponed.get(node) or Attempts(node.file)
+        attempts.add(node.edits)
         try:
             for commands, streamed in self._steps(node.edits):
                 await self._commit(node, commands, streamed, may_follow=may_follow)
         except OSError as error:
+            if may_wait and not self._is_closing and may_postpone(node, error, self._nodes, self._lease):
+                self._postponed[node] = attempts
+                raise
+            self._postponed.pop(node, None)
             if node in self._unsaved:
                 del self._unsaved[node]
                 self.report_loss(node, error)
@@ -326,8 +353,13 @@ class Contents:
         nodes, first_name = self._nodes, node.name
         with nodes.change_in_flight(node):
             while not node.is_gone and (may_follow or node.name == first_name):
+                if (attempts := self._postponed.get(node)) is not None:
+                    await self._coherence.refresh(node)
+                    if not attempts.explain(node.file):
+                        raise OSError(errno.EIO, "another machine has changed the file during an outage")
                 # A check of the version proves that the caches stay valid. Large content isn't worth a second attempt.
-                name, file, is_exact = node.name, node.file, not node.is_stale and streamed is None
+                name, file = node.name, node.file
+                is_exact = attempts is not None or (not node.is_stale and streamed is None)
                 check = Check(name, file.version) if is_exact else CheckIdentity(name, node.identity)
                 try:
                     version = await self._lease.commit([check, *(replace(it, name=name) for it in commands)], streamed)

@@ -44,11 +44,11 @@ from fileserver.mount.listings import Listing
 from fileserver.mount.locks import Locks
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.options import Options
+from fileserver.mount.postponed import SHARED_MEMORY_SUFFIX
 from fileserver.mount.remote import Remote, RequestError, failure
 from fileserver.mount.space import space_for
 from fileserver.mount.tree import Tree
 
-_SHARED_MEMORY_SUFFIX: Final = b"-shm"
 _LINK_BYTES_MAX: Final = 4095
 _RETRY_SECONDS: Final = 2.0
 _RETRIES_MAX: Final = 1000
@@ -83,7 +83,9 @@ class FileSystem:
             self._remote, self._nodes, self._coherence, self._lease, options, self._note_failure
         )
         self._tree: Final = Tree(self._remote, self._nodes, self._coherence, self._lease, self._contents, options)
-        self._locks: Final = Locks(self._remote, self._coherence, self._lease, self._contents)
+        self._locks: Final = Locks(
+            self._remote, self._coherence, self._lease, self._contents, lambda handle: handle in self._files
+        )
         self._times: Final = DirectoryTimes(self._remote, self._nodes, self._coherence, self._lease, self._tree.mutex)
         self._handles: Final = count(1)
         self._files: Final[dict[int, _OpenFile]] = {}
@@ -149,7 +151,7 @@ class FileSystem:
 
     async def close(self) -> None:
         """Save all edits, release the locks, and end the background tasks."""
-        await self._contents.save_all()
+        await self._contents.close()
         await self._times.save_all()
         for task in self._tasks:
             task.cancel()
@@ -311,7 +313,7 @@ class FileSystem:
         file = self._files[handle] = _OpenFile(node, process.pid, is_writable, node.drops)
         node.handles += 1
         try:
-            if node.name.endswith(_SHARED_MEMORY_SUFFIX):
+            if node.name.endswith(SHARED_MEMORY_SUFFIX):
                 await self._locks.take(node, handle, is_writable=is_writable)
             if flags & os.O_TRUNC:
                 await self._contents.change(node, StatChange(size=0), may_defer=True)
@@ -334,6 +336,7 @@ class FileSystem:
             self._note_reported(file)
             raise
         await self._locks.unlock(file.node, everything)
+        await self._locks.prepare_release(file.node, handle)
         if file.error is not None:  # This stays, since the descriptor may be a copy whose result nobody looks at.
             self._note_reported(file)
             raise OSError(file.error.errno, file.error.strerror)

@@ -1,11 +1,14 @@
 """The lease on which all locks of a mount depend, and the fencing of changes by it.
 
 While any process holds a lock, every transaction of the mount checks the lease. The cluster frees the locks only by
-ending the lease, so no change can follow that, however long it was delayed. Once the lease is lost, the mount is
-*fenced*: it refuses changes and locks until the processes have released what they held.
+ending the lease, so no change can follow that, however long it was delayed.
 
-A change whose outcome is unknown may still be made after its lock has been released. So the mount gives up its lease
-then, which makes the cluster refuse that change before another machine gets the lock.
+The mount *suspends* a lease that has expired, or under which a change has an unknown outcome: that change could
+otherwise be made after its lock has been released. Before the next change or lock, the mount *resumes* the lease under
+a new word. The cluster then refuses whatever is still on its way, and decides which claims are intact.
+
+If a process holds a lock whose claim is gone, the mount is *fenced*: it refuses changes and locks until that lock has
+been released. The other locks stay.
 """
 
 from __future__ import annotations
@@ -20,9 +23,13 @@ from typing import Final
 from fileserver.client.errors import ClientError
 from fileserver.client.session import Reply, expect
 from fileserver.client.transfers import Source, upload_from
-from fileserver.model.commands import CheckLease, Proposal, SetLease, TransactionCommand
+from fileserver.model.answers import Locks
+from fileserver.model.commands import CheckLease, Proposal, ResumeLease, SetLease, TransactionCommand
 from fileserver.model.errors import Reason
+from fileserver.model.file_locks import Coverage, Span
 from fileserver.model.files import Name
+from fileserver.model.names import path_of
+from fileserver.model.queries import ListLocks
 from fileserver.mount.exclusion import Mutex
 from fileserver.mount.options import Options
 from fileserver.mount.remote import Remote, RequestError, Send, failure
@@ -35,22 +42,48 @@ _TRUSTED_SHARE: Final = 0.8
 _WORD_BYTES: Final = 12
 
 
+class FencedError(OSError):
+    """The mount has lost a lock that a process still holds."""
+
+
 class Lease:
     """One lease after the other. A lease begins with the first lock, and is renewed while any is claimed."""
 
     def __init__(self, remote: Remote, folder: Name, options: Options) -> None:
         self.word = b""
-        """Names the lease; empty while the mount has no lease."""
-        self.holders = 0
-        """On how many files processes hold locks."""
+        """Names the lease; empty while the mount has no lease, or has suspended it."""
+        self.claims: Final[dict[int, tuple[Span, ...]]] = {}
+        """By identity. A file needs an entry before its claim is sent, because the reply may be lost."""
+        self.held: Final[dict[int, tuple[Name, tuple[Span, ...]]]] = {}
+        """The name of each file on which processes hold locks, and the claim that they need; by identity."""
+        self.lost: Final[set[int]] = set()
+        """The files in `held` that have lost their claim."""
+        self.resumed_version = 0
+        """The store's version when the present lease was resumed; 0 if it wasn't."""
         self._remote: Final = remote
         self._driver: Final = remote.driver
         self._folder: Final = folder
         self._report: Final = options.report
         self.is_read_only: Final = options.is_read_only or options.at is not None
         self._valid_until = -math.inf
-        self._abandoned = b""
+        self._contact_version = 0
+        self._suspended: list[bytes] = []
+        """The word of a suspended lease, followed by the new word if an attempt to resume may have succeeded."""
+        self._abandoned: Final[list[bytes]] = []
         self._mutex: Final = Mutex(remote.driver)
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether `claims` may be wrong."""
+        return bool(self._suspended)
+
+    def hold(self, identity: int, name: Name, spans: tuple[Span, ...]) -> None:
+        """Note which claim on a file the processes rely on."""
+        if spans:
+            self.held[identity] = name, spans
+        else:
+            self.held.pop(identity, None)
+            self.lost.discard(identity)
 
     def check_writable(self) -> None:
         """Raise OSError if the mount may change nothing now."""
@@ -59,16 +92,29 @@ class Lease:
         self._check_fence()
 
     def _check_fence(self) -> None:
-        if self.holders and not self.word:
-            raise OSError(errno.EIO, "the mount has lost a lock that a process still holds")
+        if self.lost:
+            raise FencedError(errno.EIO, "the mount has lost a lock that a process still holds")
 
     async def commit(self, commands: Sequence[TransactionCommand], content: Source | None = None) -> int:
         """Make a transaction, and return its last version. ``content`` is streamed for the last command.
 
         Raises OSError and `CONDITION_FAILED`.
         """
-        self.check_writable()
-        word, session = self.word if self.holders else b"", self._remote.session
+        while True:
+            if self.held and self._suspended:
+                await self.ensure()
+            self.check_writable()
+            try:
+                version = await self._commit_under(self.word if self.held else b"", commands, content)
+            except RequestError as error:
+                if error.reason is not Reason.LEASE_LOST or error.is_outcome_unknown or not self.held:
+                    raise
+            else:
+                self._contact_version = max(self._contact_version, version)
+                return version
+
+    async def _commit_under(self, word: bytes, commands: Sequence[TransactionCommand], content: Source | None) -> int:
+        session = self._remote.session
         proposal = Proposal((CheckLease(word), *commands) if word else tuple(commands), is_transaction=True)
 
         def send(seconds: float | None) -> Awaitable[Reply]:
@@ -77,38 +123,34 @@ class Lease:
         return expect(int, await self.use(word, send))
 
     async def use(self, word: bytes, send: Send) -> Reply:
-        """Return the reply to a request that depends on a lease, and abandon a lease that has become unreliable."""
+        """Return the reply to a request that depends on a lease, and suspend a lease that has become unreliable."""
         try:
             return await self._remote.perform(send)
         except RequestError as error:
             if error.is_outcome_unknown or error.reason is Reason.LEASE_LOST:
-                self.abandon(word)
+                self._suspend(word)
             raise
 
     async def ensure(self) -> bytes:
         """Return the word of a lease that is valid now. Raises OSError, also if the mount is fenced."""
         async with self._mutex:
             if self.word and self._driver.lease_time() >= self._valid_until:
+                word = self.word
                 try:
-                    await self._set(self.word, self._remote.call, is_new=False)
+                    await self._set(word, self._remote.call, is_new=False)
                 except RequestError as error:
                     if error.reason is not Reason.LEASE_LOST:
                         raise
-                    self.abandon(self.word)
+                    self._suspend(word)
+            await self._resume()
             self._check_fence()
             if not self.word:
-                await self._set(self._driver.random_bytes(_WORD_BYTES).hex().encode(), self._remote.call, is_new=True)
+                self._contact_version = self.resumed_version = 0  # This may be another cluster, with lower versions.
+                await self._set(self._new_word(), self._remote.call, is_new=True)
             return self.word
 
-    def abandon(self, word: bytes) -> None:
-        """Stop relying on a lease, and end it soon."""
-        if word and word == self.word:
-            self.word, self._abandoned = b"", word
-            if self.holders:
-                self._report("the locks are lost: nothing can be changed until the programs that held them let go")
-
     async def keep(self, is_needed: Callable[[], bool]) -> None:
-        """Renew the lease regularly while it is needed, until cancelled."""
+        """Renew or resume the lease regularly while it is needed, until cancelled."""
         call = partial(self._remote.session.call_urgently, timeout_seconds=_ATTEMPT_SECONDS)
         while True:
             await self._driver.sleep(_RENEWAL_SECONDS)
@@ -118,22 +160,99 @@ class Lease:
                     await self._set(word, call, is_new=False)
                 except ClientError as error:
                     if error.reason is Reason.LEASE_LOST:
-                        self.abandon(word)
+                        self._suspend(word)
+            if self._suspended:
+                with suppress(OSError):
+                    async with self._mutex:
+                        await self._resume()
 
     async def close(self) -> None:
         """End the lease, which frees all locks at once."""
-        self.word, self._abandoned = b"", self.word or self._abandoned
+        self._abandoned.extend([self.word] if self.word else self._suspended)
+        self.word = b""
         await self._end_abandoned()
+
+    def _new_word(self) -> bytes:
+        return self._driver.random_bytes(_WORD_BYTES).hex().encode()
 
     async def _set(self, word: bytes, call: Callable[[Proposal], Awaitable[Reply]], *, is_new: bool) -> None:
         sent_at = self._driver.lease_time()
         await call(Proposal((SetLease(self._folder, word, LEASE_SECONDS, is_new),)))
         if is_new or word == self.word:
-            self.word, self._valid_until = word, sent_at + _TRUSTED_SHARE * LEASE_SECONDS
+            self._rely_on(word, sent_at)
+
+    def _rely_on(self, word: bytes, sent_at: float) -> None:
+        self.word, self._valid_until = word, sent_at + _TRUSTED_SHARE * LEASE_SECONDS
+
+    # After an outage
+
+    def _suspend(self, word: bytes) -> None:
+        if word and word == self.word:
+            self.word, self._suspended = b"", [word]
+            if not self.held:
+                self._abandon()
+
+    async def _resume(self) -> None:
+        """Resume or abandon a suspended lease. Raises RequestError while the cluster doesn't answer."""
+        while self._suspended and self.held:
+            if is_first_attempt := len(self._suspended) == 1:
+                self._suspended.append(self._new_word())
+            (former, word), sent_at = self._suspended, self._driver.lease_time()
+            command = ResumeLease(self._folder, word, LEASE_SECONDS, former, self._contact_version)
+            try:
+                self.resumed_version = expect(int, await self._remote.call(Proposal((command,))))
+            except RequestError as error:
+                if error.is_outage:
+                    raise
+                if is_first_attempt:
+                    break
+                self._suspended = [word]  # An earlier attempt has probably succeeded.
+                continue
+            self._suspended = [word]
+            claims = await self._fetch_claims(word)
+            self._suspended = []
+            self._rely_on(word, sent_at)
+            self._replace_claims(claims)
+        if self._suspended:
+            self._abandon()
+
+    async def _fetch_claims(self, word: bytes) -> dict[int, tuple[Span, ...]]:
+        """Ask about all files at once, since nothing renews the lease meanwhile. Raises OSError."""
+        claims: dict[int, tuple[Span, ...]] = {}
+        errors: list[OSError] = []
+
+        async def ask(identity: int) -> None:
+            try:
+                found = expect(Locks, await self._remote.call(ListLocks(word, identity))).claims
+                claims.update((identity, each.spans) for each in found if each.lease == word)
+            except OSError as error:
+                errors.append(error)
+
+        for task in [self._driver.spawn(partial(ask, identity), "list claims") for identity in self.claims]:
+            await task.join()
+        if errors:
+            raise errors[0]
+        return claims
+
+    def _replace_claims(self, claims: dict[int, tuple[Span, ...]]) -> None:
+        self.claims.clear()
+        self.claims.update(claims)
+        for identity, (name, spans) in self.held.items():
+            if identity not in self.lost and not all(map(Coverage(claims.get(identity, ())).includes, spans)):
+                self.lost.add(identity)
+                path = path_of(name).decode()
+                self._report(f"{path}: the locks are lost: nothing can be changed until their programs let go")
+
+    def _abandon(self) -> None:
+        """Give up a suspended lease, and end it soon."""
+        self._abandoned.extend(self._suspended)
+        self._suspended = []
+        self._replace_claims({})
 
     async def _end_abandoned(self) -> None:
-        word, self._abandoned = self._abandoned, b""
-        if word:
-            with suppress(ClientError):  # The lease expires anyway.
+        words = [*self._abandoned]
+        self._abandoned.clear()
+        with suppress(ClientError):  # The leases expire anyway.
+            for word in words:
                 ending = Proposal((SetLease(self._folder, word, 0, False),))
                 await self._remote.session.call_urgently(ending, _ATTEMPT_SECONDS)

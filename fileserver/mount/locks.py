@@ -2,7 +2,8 @@
 
 The mount decides among its own processes (:mod:`~fileserver.mount.holdings`), and *claims* in the cluster at least what
 they hold. Unlocking first saves all edits, and locking waits until the caches have caught up with the claim. So the
-next holder sees all that the last one wrote.
+next holder sees all that the last one wrote. If an outage postpones that save, the claim *lingers* until the save is
+done.
 
 A SQLite commit locks and unlocks nine times. While no other machine wants a file, the mount therefore claims all of it
 as ``CACHED``, and decides alone. It shrinks the claim once the locks stop changing, or another machine has asked.
@@ -25,6 +26,7 @@ import attrs
 from fileserver.client.session import Event, Task, expect
 from fileserver.model.answers import Locks as Claims
 from fileserver.model.commands import Proposal, SetLocks
+from fileserver.model.errors import Reason
 from fileserver.model.file_locks import SPANS_MAX, Claim, Coverage, Mode, Span, conflict, encode_spans
 from fileserver.model.queries import ListLocks
 from fileserver.mount import holdings
@@ -65,9 +67,8 @@ class _File:
     held: Holdings = ()
     takers: dict[int, Mode] = attrs.Factory(dict)
     """By handle."""
-    claimed: tuple[Span, ...] = ()
-    lease: bytes = b""
-    """The claim is void unless this is still the mount's lease."""
+    lingering: tuple[Span, ...] = ()
+    """What processes have held when they unlocked with postponed edits."""
     version: int = 0
     """When the claim was made."""
     used_at: float = -math.inf
@@ -78,11 +79,20 @@ class _File:
     cleaner: Task | None = None
     """The last task of `Locks.unlock_soon`."""
 
+    @property
+    def needed(self) -> tuple[Span, ...]:
+        """The smallest claim."""
+        return _needed(self.held, self.takers, self.lingering)
+
 
 class Locks:
     """The locks of one mount. The methods raise OSError."""
 
-    def __init__(self, remote: Remote, coherence: Coherence, lease: Lease, contents: Contents) -> None:
+    def __init__(
+        self, remote: Remote, coherence: Coherence, lease: Lease, contents: Contents, is_open: Callable[[int], bool]
+    ) -> None:
+        """``is_open`` says whether the release of a handle is yet to begin."""
+        self._is_open: Final = is_open
         self._remote: Final = remote
         self._driver: Final = remote.driver
         self._coherence: Final = coherence
@@ -121,12 +131,12 @@ class Locks:
                 await self.unlock(node, lock)  # As on Linux. Two processes that upgrade would wait for each other.
                 former = set()
             elif Mode.EXCLUSIVE in former and not lock.is_exclusive:
-                await self._contents.save_all()
+                await self._save_or_linger(file)
             if waits and not file.held and self._is_contended(file):
                 await self._driver.sleep(max(file.used_at + _TURN_SECONDS - self._driver.now(), 0))
             await self._acquire(file, new, waits, is_interrupted)
             try:
-                await self._coherence.catch_up(file.version)
+                await self._coherence.catch_up(max(file.version, self._lease.resumed_version))
             except OSError:
                 if not former:
                     self.unlock_soon(node, lock)
@@ -136,12 +146,13 @@ class Locks:
         recall_until = self._driver.now() + _RECALL_SECONDS
         while not is_interrupted():
             async with file.mutex:
-                is_held_here = holdings.obstacle(file.held, new.owner, new.span) is not None
-                if not is_held_here and await self._grant(file, holdings.with_lock(file.held, new), file.takers):
+                local = holdings.obstacle(file.held, new.owner, new.span)
+                if local is None and await self._grant(file, holdings.with_lock(file.held, new), file.takers):
                     return
-            if is_held_here and waits:
+            # A close returns before the kernel releases the handle, and the program expects its lock to be free.
+            if local is not None and (waits or not self._is_open(local.handle)):
                 await file.changed.wait(_POLL_SECONDS)
-            elif is_held_here or await self._wait_for_others(
+            elif local is not None or await self._wait_for_others(
                 file, new.span, math.inf if waits else recall_until, is_interrupted
             ):
                 raise failure(errno.EAGAIN)
@@ -156,12 +167,11 @@ class Locks:
         """
         pause = _FIRST_POLL_SECONDS
         while not is_interrupted():
-            word = await self._lease.ensure()
             obstacles = [
                 (each, claim.is_wanted)
-                for claim in await self._claims(file, word)
+                for claim in await self._claims_of_others(file)
                 for each in claim.spans
-                if claim.lease != word and conflict(each, span)
+                if conflict(each, span)
             ]
             if obstacles and until < math.inf:
                 first = obstacles[0][0]
@@ -177,15 +187,13 @@ class Locks:
         """Return a lock that is in the way of another."""
         span, until = holdings.span_of(lock), self._driver.now() + _RECALL_SECONDS
         with self._using(node) as file:
-            while (local := holdings.obstacle(file.held, lock.owner, span)) is None:
+            while (local := holdings.obstacle(self._still_open(file), lock.owner, span)) is None:
                 if self._remote.at is not None:
                     return None
                 word = await self._lease.ensure()
                 if Coverage(self._claim_on(file)).includes(span):
                     return None
-                others = [
-                    each for claim in await self._claims(file, word) if claim.lease != word for each in claim.spans
-                ]
+                others = [each for claim in await self._claims_of_others(file) for each in claim.spans]
                 first = next((each for each in others if conflict(each, span)), None)
                 if first is None or first.mode is not Mode.CACHED or self._driver.now() >= until:
                     return first and holdings.lock_of(first)
@@ -193,6 +201,9 @@ class Locks:
                     await self._claim(file, (*self._claim_on(file), span._replace(mode=Mode.SHARED)), word)
                 await self._driver.sleep(_POLL_SECONDS)
             return holdings.lock_of(local.span, local.pid)
+
+    def _still_open(self, file: _File) -> Holdings:
+        return tuple(each for each in file.held if self._is_open(each.handle))
 
     async def take(self, node: Node, handle: int, *, is_writable: bool) -> None:
         """Keep other machines from opening a file until a handle is released. Raises EBUSY."""
@@ -209,7 +220,7 @@ class Locks:
 
     async def _grant(self, file: _File, held: Holdings, takers: dict[int, Mode]) -> bool:
         """Claim what processes are about to hold, and let them hold it. Return False if other machines prevent that."""
-        needed = _needed(held, takers)
+        needed = _needed(held, takers, file.lingering)
         if len(needed) > SPANS_MAX:
             raise failure(errno.ENOLCK)
         while self._remote.at is None:  # The past needs no protection.
@@ -251,6 +262,12 @@ class Locks:
 
         file.cleaner = self._driver.spawn(clean, "unlock")
 
+    async def prepare_release(self, node: Node, handle: int) -> None:
+        """Save all edits if a handle has locks. A close waits for this, but not for `release`."""
+        file = self._files.get(node.identity)
+        if file is not None and any(each.handle == handle for each in file.held):
+            await self._contents.save_all()
+
     async def release(self, node: Node, handle: int) -> None:
         """Release all that was locked or taken through a handle."""
         await self._release(node, lambda held: tuple(each for each in held if each.handle != handle), handle)
@@ -260,15 +277,23 @@ class Locks:
         if known is None or (rest_of(known.held) == known.held and taker not in known.takers):
             return
         with self._using(node) as file:
-            await self._contents.save_all()
+            await self._save_or_linger(file)
             async with file.mutex:
                 takers = {handle: mode for handle, mode in file.takers.items() if handle != taker}
                 await self._hold(file, rest_of(file.held), takers)
 
+    async def _save_or_linger(self, file: _File) -> None:
+        await self._contents.save_all()
+        if self._must_linger(file):
+            file.lingering = file.needed
+
+    def _must_linger(self, file: _File) -> bool:
+        return self._contents.has_postponed(is_lock_lost=file.node.identity in self._lease.lost)
+
     async def _hold(self, file: _File, held: Holdings, takers: dict[int, Mode]) -> None:
         """Change what processes hold. The claim must cover that already."""
-        self._lease.holders += bool(held or takers) - bool(file.held or file.takers)
         file.held, file.takers, file.node.is_taken = held, takers, Mode.EXCLUSIVE in takers.values()
+        self._lease.hold(file.node.identity, file.node.name, file.needed)
         file.used_at = self._driver.now()
         file.changed.set()
         file.changed = self._driver.event()
@@ -278,44 +303,65 @@ class Locks:
     # Claims
 
     def _claim_on(self, file: _File) -> tuple[Span, ...]:
-        return file.claimed if file.lease == self._lease.word else ()
+        return self._lease.claims.get(file.node.identity, ())
 
     def _has_surplus(self, file: _File) -> bool:
-        return bool(claimed := self._claim_on(file)) and claimed != _needed(file.held, file.takers)
+        return bool(claimed := self._claim_on(file)) and claimed != file.needed
+
+    def _may_need_shrinking(self, file: _File) -> bool:
+        return self._lease.is_suspended or bool(file.lingering) or self._has_surplus(file)
 
     def _is_contended(self, file: _File) -> bool:
         return self._driver.now() < file.contended_at + _CONTENDED_SECONDS
 
     async def _claim(self, file: _File, spans: tuple[Span, ...], word: bytes) -> bool:
-        """Replace the claim on a file. Return False if another one is in the way."""
+        """Replace the claim on a file. Return False if another one is in the way, or the lease has ended."""
+        self._lease.claims.setdefault(file.node.identity, ())
         command = SetLocks(file.node.name, file.node.identity, word, encode_spans(spans))
         try:
             reply = await self._lease.use(word, partial(self._remote.session.call, Proposal((command,))))
         except RequestError as error:
+            if error.reason is Reason.LEASE_LOST:
+                return False
             if error.errno != errno.EAGAIN:
                 raise
             file.contended_at = self._driver.now()
             return False
         if not all(map(Coverage(self._claim_on(file)).includes, spans)):
             file.version = expect(int, reply)
-        file.claimed, file.lease = spans, word
+        if word == self._lease.word:  # Otherwise resuming finds out what has become of the claim.
+            self._lease.claims[file.node.identity] = spans
         return True
+
+    async def _claims_of_others(self, file: _File) -> list[Claim]:
+        while True:
+            word = await self._lease.ensure()
+            try:
+                return [claim for claim in await self._claims(file, word) if claim.lease != word]
+            except RequestError as error:
+                if error.reason is not Reason.LEASE_LOST:
+                    raise
 
     async def _claims(self, file: _File, word: bytes) -> list[Claim]:
         query = ListLocks(word, file.node.identity)
         return [*expect(Claims, await self._lease.use(word, partial(self._remote.session.call, query))).claims]
 
     async def _shrink(self, file: _File) -> None:
-        if self._has_surplus(file):
+        if self._lease.word and self._has_surplus(file):
             with suppress(OSError):  # The shrinker tries again.
-                await self._claim(file, _needed(file.held, file.takers), file.lease)
+                await self._claim(file, file.needed, self._lease.word)
 
     async def _shrink_later(self, identity: int, file: _File) -> None:
-        while self._has_surplus(file):
+        while self._may_need_shrinking(file):
             await self._driver.sleep(_POLL_SECONDS)
+            if file.lingering and not self._must_linger(file):
+                file.lingering = ()
+                self._lease.hold(identity, file.node.name, file.needed)
+            if not self._lease.word:
+                continue
             if self._claim_on(file) == _CACHED and self._driver.now() < file.used_at + _IDLE_SECONDS:
                 with suppress(OSError):
-                    if not any(each.is_wanted for each in await self._claims(file, file.lease)):
+                    if not any(each.is_wanted for each in await self._claims(file, self._lease.word)):
                         continue
                 file.contended_at = self._driver.now()
             async with file.mutex:
@@ -339,18 +385,20 @@ class Locks:
 
     def _tidy(self, identity: int, file: _File) -> None:
         """Arrange for a surplus to be given up, or forget a file that isn't in use."""
-        if file.shrinker is None and self._has_surplus(file):
+        if file.shrinker is None and self._may_need_shrinking(file):
             file.shrinker = self._driver.spawn(partial(self._shrink_later, identity, file), "shrink a claim")
         if not (file.users or file.held or file.takers or file.shrinker):
             del self._files[identity]
+            self._lease.claims.pop(identity, None)
             if self._is_contended(file):
                 self._contended[identity] = file.contended_at, file.used_at
                 if len(self._contended) > SPANS_MAX:
                     del self._contended[next(iter(self._contended))]
 
 
-def _needed(held: Holdings, takers: dict[int, Mode]) -> tuple[Span, ...]:
+def _needed(held: Holdings, takers: dict[int, Mode], lingering: tuple[Span, ...]) -> tuple[Span, ...]:
     """Return the smallest claim for what processes hold."""
     if Mode.EXCLUSIVE in takers.values():
         return (Span(0, _TAKEN_END, Mode.EXCLUSIVE),)
-    return (*([Span(0, _TAKEN_END, Mode.SHARED)] if takers else []), *holdings.distinct_spans(held))
+    taken = [Span(0, _TAKEN_END, Mode.SHARED)] if takers else []
+    return tuple(dict.fromkeys((*taken, *holdings.distinct_spans(held), *lingering)))

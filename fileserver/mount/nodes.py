@@ -353,7 +353,9 @@ class NodeTable:
         """Make all nodes stale, and all answers in flight, because events may have been missed."""
         self.generation += 2
         for node in self._by_number.values():
-            if not node.is_gone:
+            if node.is_taken:  # Its pages are mapped, and fetching one in an outage would end the program with SIGBUS.
+                node.is_doubted = True
+            elif not node.is_gone:
                 self.doubt(node)
 
     def invalidate(self, node: Node) -> None:

@@ -75,6 +75,8 @@ class RequestError(OSError):
         super().__init__(number, str(error))
         self.reason: Final = error.reason
         self.is_outcome_unknown: Final = is_unknown
+        self.is_outage: Final = number == errno.EIO and isinstance(error, NotAppliedError | OutcomeUnknownError)
+        """Whether the same request may succeed once the cluster answers again."""
 
 
 class Remote:
@@ -113,7 +115,7 @@ class Remote:
 
     def _noted(self, error: ClientError, started_at: float) -> RequestError:
         translated = RequestError(error)
-        if translated.errno == errno.EIO and isinstance(error, NotAppliedError | OutcomeUnknownError):
+        if translated.is_outage:
             if started_at > self._timeout[0]:
                 self._report(f"calls fail with EIO: {error}; check the servers with the command status")
             self._timeout = self.driver.now(), str(error)

@@ -12,6 +12,7 @@ from fileserver.model.commands import CheckPrefix
 from fileserver.mount import contents, lease
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.edits import Edits
+from fileserver.mount.lease import Lease
 from fileserver.mount.tree import Tree
 from tests.simulation.planted.buggy_server import BuggyServer
 
@@ -78,3 +79,18 @@ class ChangesAreNotFenced(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Rely on the mount to notice that its lease has ended."""
         return patch.object(lease, "CheckLease", lambda _lease: CheckPrefix(MOUNTED, True))
+
+
+class RegainsLockThatWasTaken(BuggyServer):
+    """After a pause, a mount carries on although another one has had its lock meanwhile."""
+
+    conditions = _LOCKS
+    seconds = 40
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Believe that a resumed lease has all its claims."""
+
+        async def unchanged(resumed: Lease, _word: bytes) -> object:
+            return {**resumed.claims}
+
+        return patch.object(Lease, "_fetch_claims", unchanged)

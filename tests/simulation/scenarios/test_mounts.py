@@ -199,7 +199,7 @@ class Situations:
             await self.me.runs((self.me, look), (self.remote, partial(self.remote.rename, b"a", b"b")))
 
 
-def play(name: str, cluster: Cluster) -> None:
+def play(name: str, cluster: Cluster, situations: Callable[[Mount, Mount], object] = Situations) -> None:
     simulation = cluster.simulation
     cluster.wait_for_leader()
     cluster.change(1)
@@ -207,13 +207,13 @@ def play(name: str, cluster: Cluster) -> None:
 
     def run(mount: Mount, work: Callable[[], Awaitable[None]]) -> None:
         task = mount.driver.spawn(work, "process")
-        cluster.loop.run_while(lambda: task in mount.driver.tasks, cluster.loop.now_us + 100 * SECOND_US)
+        cluster.loop.run_while(lambda: task in mount.driver.tasks, cluster.loop.now_us + 300 * SECOND_US)
         assert task not in mount.driver.tasks, "a call hangs"
 
     try:
         for mount in mounts:
             run(mount, mount.kernel.file_system.start)
-        run(here, getattr(Situations(here, there), name))
+        run(here, getattr(situations(here, there), name))
         for mount in mounts:
             run(mount, mount.unmount)
     finally:

@@ -86,6 +86,16 @@ def test_the_end_of_a_mount_ends_the_wait_for_a_lock(a: Path, folder: str, make_
     assert mount.exit_status() == 0
 
 
+def test_a_flock_is_free_when_close_returns(a: Path) -> None:
+    with (a / "upload").open("wb", buffering=0) as upload:
+        for _ in range(10):
+            with (a / "lock").open("w") as second:
+                with (a / "lock").open() as first:
+                    fcntl.flock(first, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    upload.write(b"unsaved")
+                fcntl.flock(second, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
 def test_the_holder_of_a_range_is_reported(a: Path, b: Path) -> None:
     layout = struct.Struct("hhqqi4x")
     with (a / "file").open("w+") as holder, (b / "file").open("r+") as other:
