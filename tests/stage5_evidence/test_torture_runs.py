@@ -29,7 +29,7 @@ def test_failovers_are_measured() -> None:
 def test_databases_on_two_mounts_survive_the_leader() -> None:
     require_mounts()
     output = torture("sqlite", "--minutes", "0.01", "--seed", "32")  # This seed kills the leader after 1.5 s.
-    assert output.count("acknowledged commits, 0 missing, integrity ok") == 2
+    assert output.count("acknowledged commits, 0 missing, integrity ok") == 4
 
 
 # ------------------------------------------------------------------------------------ cleaning up

@@ -178,8 +178,10 @@ def failover(times: int, count: int) -> None:
 def sqlite(minutes: float, seed: int | None) -> None:
     """Commit to SQLite through two mounts, while servers and mounts are killed and paused.
 
-    One database has a rollback journal, and the other is in WAL mode. The exit status is 1 if either is damaged, lacks
-    an acknowledged commit, or has let two commits see the same state.
+    The mounts share a database with a rollback journal and one in WAL mode. Each also has a database of its own, whose
+    writer never reconnects. All writers get signals, and every third fault stops the whole cluster for longer than a
+    lease. The run fails if a writer doesn't carry on, or if a database is damaged, lacks an acknowledged commit, or has
+    let two commits see the same state.
     """
     isolate()
     seed = random.randrange(1 << 32) if seed is None else seed

@@ -1,4 +1,8 @@
-"""Two mounts commit to the same SQLite databases, while servers and mounts are killed and paused."""
+"""Two mounts commit to the same SQLite databases, while servers and mounts are killed and paused.
+
+Each machine also has a database of its own in WAL mode. Nobody takes its locks, so its writer has to carry on after
+every fault with the same connection, unless the mount was killed.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,6 @@ import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from operator import gt
 from pathlib import Path
 from subprocess import Popen
 from typing import Final, NamedTuple
@@ -24,6 +27,9 @@ _JOURNAL_MODES: Final = ("delete", "wal")
 _SERVERS: Final = 3
 _FAULT_SECONDS: Final = (0.2, 2.0, LEASE_SECONDS + 4.0)
 """The longest one ends leases, and exceeds the timeout of calls."""
+_OUTAGE_SECONDS: Final = LEASE_SECONDS + 3.0, 3.0 * LEASE_SECONDS
+_OUTAGE_EVERY: Final = 3
+"""Every third fault is an outage of the whole cluster for longer than a lease."""
 _CALM_SECONDS: Final = 1.0, 8.0
 _RECOVERY_SECONDS: Final = 90
 
@@ -31,9 +37,9 @@ _RECOVERY_SECONDS: Final = 90
 class Verdict(NamedTuple):
     """What has become of one database."""
 
-    journal_mode: str
+    name: str
     acknowledged: tuple[int, ...]
-    """The commits of each machine."""
+    """The commits of each machine that uses the database."""
     missing: int
     """Of two commits that have seen the same state, one counts as missing."""
     integrity: str
@@ -45,9 +51,7 @@ class Verdict(NamedTuple):
 
     def __str__(self) -> str:
         commits = " + ".join(f"{count:,}" for count in self.acknowledged)
-        return (
-            f"{self.journal_mode}: {commits} acknowledged commits, {self.missing} missing, integrity {self.integrity}"
-        )
+        return f"{self.name}: {commits} acknowledged commits, {self.missing} missing, integrity {self.integrity}"
 
 
 class _Machine:
@@ -55,12 +59,15 @@ class _Machine:
 
     def __init__(self, stack: ExitStack, cluster: LocalCluster, path: Path) -> None:
         self.path: Final = path
+        self.own: Final = f"wal-of-{path.name}"
+        self.databases: Final = {mode: mode for mode in _JOURNAL_MODES} | {self.own: "wal"}
+        """The journal modes, by name."""
         servers = ",".join(map(str, cluster.addresses))
         self._command: Final = [*module_command("fileserver.cli"), "fs", "--servers", servers, "mount", str(path)]
         self._mounted: Final = stack.enter_context(ExitStack())
         self.mount = start_mount(self._mounted, self._command, path)
         self._writers: Final[dict[str, tuple[Popen[bytes], Popen[bytes]]]] = {}
-        """By journal mode: the writer, and the mount at its start."""
+        """By database: the writer, and the mount at its start."""
 
     def restart(self) -> None:
         """Mount again. The writers notice that by their errors."""
@@ -72,22 +79,26 @@ class _Machine:
 
         Linux sends SIGBUS to a program whose mapped file has lost its mount. Any other end raises NotReady.
         """
-        for mode in _JOURNAL_MODES:
-            if mode in self._writers:
-                writer, mount = self._writers[mode]
-                if (status := writer.poll()) is None:
+        for name in self.databases:
+            if name in self._writers:
+                writer, mount = self._writers[name]
+                if name == self.own and mount is not self.mount:  # Its open files have ended with the mount.
+                    writer.kill()
+                    writer.wait()
+                elif (status := writer.poll()) is None:
                     continue
-                if status != -signal.SIGBUS or mount is self.mount:
-                    raise NotReady(f"the writer of {self.path.name}/{mode} has ended with status {status}")
-            command = [*module_command(database_writer.__name__), str(self.path / mode)]
-            self._writers[mode] = start_process(stack, command, self._log(mode), self._log(mode).exists), self.mount
+                elif status != -signal.SIGBUS or mount is self.mount:
+                    raise NotReady(f"the writer of {self.path.name}/{name} has ended with status {status}")
+            command = [*module_command(database_writer.__name__), str(self.path / name)]
+            command += [database_writer.STAY] if name == self.own else []
+            self._writers[name] = start_process(stack, command, self._log(name), self._log(name).exists), self.mount
 
-    def acknowledged(self, mode: str) -> list[str]:
-        """Return a line for each commit that has succeeded."""
-        return self._log(mode).read_text().splitlines()
+    def acknowledged(self, name: str) -> list[str]:
+        """Return a line for each commit to a database that has succeeded."""
+        return self._log(name).read_text().splitlines()
 
-    def _log(self, mode: str) -> Path:
-        return self.path.with_name(f"{self.path.name}-{mode}.log")
+    def _log(self, name: str) -> Path:
+        return self.path.with_name(f"{self.path.name}-{name}.log")
 
 
 def torture_databases(
@@ -97,25 +108,32 @@ def torture_databases(
     with ExitStack() as stack:
         cluster = stack.enter_context(local_servers(_SERVERS, directory / "cluster"))
         machines = [_Machine(stack, cluster, directory / name) for name in ("a", "b")]
-        for mode in _JOURNAL_MODES:
-            with closing(sqlite3.connect(machines[0].path / mode, isolation_level=None)) as database:
+        databases = machines[0].databases | machines[1].databases
+        for name, mode in databases.items():
+            with closing(sqlite3.connect(machines[0].path / name, isolation_level=None)) as database:
                 database.executescript(f"PRAGMA journal_mode = {mode}; {database_writer.SCHEMA}")
         with ExitStack() as writers:
             _await_commits(machines, writers)
-            end = time.monotonic() + seconds
+            end, faults = time.monotonic() + seconds, 0
             while time.monotonic() < end:
-                for machine in machines:
-                    machine.ensure_writers(writers)
                 time.sleep(dice.uniform(*_CALM_SECONDS))
-                _make_fault(cluster, dice.choice(machines), dice, tell)
+                faults += 1
+                _make_fault(cluster, dice.choice(machines), dice, tell, is_outage=faults % _OUTAGE_EVERY == 0)
+                # Killing a mount later would restart a writer that is stuck, and hide that.
+                _await_commits(machines, writers, only_own=True)
             _await_commits(machines, writers)
-        return [_judge(machines, mode) for mode in _JOURNAL_MODES]
+        machines[0].restart()  # A new mount has cached nothing.
+        return [_judge(machines, name) for name in databases]
 
 
-def _make_fault(cluster: LocalCluster, machine: _Machine, dice: random.Random, tell: Callable[[str], None]) -> None:
+def _make_fault(
+    cluster: LocalCluster, machine: _Machine, dice: random.Random, tell: Callable[[str], None], *, is_outage: bool
+) -> None:
     seconds, kills = dice.choice(_FAULT_SECONDS), dice.random() < 1 / 2
     verb, leader = "killing" if kills else "pausing", cluster.leader()
     servers = dice.choice([(), (), (), (leader,), (dice.choice(cluster.ids),), cluster.ids])
+    if is_outage:
+        servers, seconds = cluster.ids, dice.choice(_OUTAGE_SECONDS)
     if not servers:
         tell(f"{verb} mount {machine.path.name} for {seconds:g} s")
         machine.mount.send_signal(signal.SIGKILL if kills else signal.SIGSTOP)
@@ -136,27 +154,30 @@ def _make_fault(cluster: LocalCluster, machine: _Machine, dice: random.Random, t
             (cluster.launch if kills else cluster.resume)(server)
 
 
-def _await_commits(machines: list[_Machine], writers: ExitStack) -> None:
-    """Wait until each machine has made another commit to each database."""
+def _await_commits(machines: list[_Machine], writers: ExitStack, *, only_own: bool = False) -> None:
+    """Wait until each machine has made another commit to each of its databases."""
 
-    def count() -> list[int]:
-        for machine in machines:
-            machine.ensure_writers(writers)
-        return [len(machine.acknowledged(mode)) for machine in machines for mode in _JOURNAL_MODES]
+    def count(machine: _Machine, name: str) -> int:
+        for each in machines:
+            each.ensure_writers(writers)
+        return len(machine.acknowledged(name))
 
-    before = count()
-    wait_until("both machines commit to both databases", lambda: all(map(gt, count(), before)), _RECOVERY_SECONDS)
+    def wait(machine: _Machine, name: str, before: int) -> None:
+        wait_until(f"{machine.path.name} commits to {name}", lambda: count(machine, name) > before, _RECOVERY_SECONDS)
+
+    awaited = [(each, name) for each in machines for name in ([each.own] if only_own else each.databases)]
+    for machine, name, before in [(*pair, count(*pair)) for pair in awaited]:
+        wait(machine, name, before)
 
 
-def _judge(machines: list[_Machine], mode: str) -> Verdict:
-    acknowledged = [machine.acknowledged(mode) for machine in machines]
+def _judge(machines: list[_Machine], name: str) -> Verdict:
+    acknowledged = [machine.acknowledged(name) for machine in machines if name in machine.databases]
     found: set[str] = set()
-    machines[0].restart()  # A new mount has cached nothing.
     try:
-        with closing(database_writer.connect(machines[0].path / mode)) as database:
+        with closing(database_writer.connect(machines[0].path / name)) as database:
             integrity = database.execute("PRAGMA integrity_check").fetchone()[0]
             found = {f"{number} {key}" for number, key in database.execute("SELECT number, key FROM commits")}
     except sqlite3.Error as error:
         integrity = str(error)
     missing = sum(line not in found for lines in acknowledged for line in lines)
-    return Verdict(mode, tuple(map(len, acknowledged)), missing, integrity)
+    return Verdict(name, tuple(map(len, acknowledged)), missing, integrity)
