@@ -24,6 +24,7 @@ from tests.fuzzing.containers import chunks
 from tests.fuzzing.target import Target, with_constants
 from tests.stage1_fileserver.store.store_commands import restored
 from tests.support.fake_backend import Client
+from tests.support.http_parsing import parsed
 
 # ---------------------------------------------------------------------------------------- line protocol
 
@@ -209,6 +210,7 @@ def run_http(data: bytes) -> Hashable:
     """Parse what arrives on one connection, and answer each request. The first bytes are as in :func:`run_parser`."""
     plan_bytes = data[0] % 8 if data else 0
     plan, conversation = data[1 : 1 + plan_bytes], data[1 + plan_bytes :]
+    assert parsed(*chunks(conversation, plan)) == parsed(conversation)
     parser, statuses = HttpParser(), []
     for chunk in chunks(conversation, plan):
         parser.feed(chunk)
