@@ -55,8 +55,8 @@ from fileserver.server.http.fallback import serve_http
 
 SILENCE_SECONDS: Final = 2.0
 """The server stands in after this long without a heartbeat."""
-START_SECONDS: Final = 10.0
-"""How long the server waits for the first heartbeat of a new gateway."""
+START_SECONDS: Final = 60.0
+"""How long connections wait for a new gateway, which can be slow on a busy machine. A crash ends the wait at once."""
 HANG_SECONDS: Final = 30.0
 """A gateway that is silent for this much longer is killed and started again."""
 STEADY_SECONDS: Final = 60.0
@@ -105,6 +105,8 @@ class GatewayProcess:
         """Set when the gateway has ended after `stop`."""
         self._heard = trio.Event()
         """Set, and replaced, when the gateway sends something."""
+        self._is_serving = False
+        """Whether the current gateway has finished its start."""
         self._rule_changes = 0
         self._has_rules = False
         self._rule_generation: SharedNumber | None = None
@@ -188,7 +190,7 @@ class GatewayProcess:
         except OSError as error:
             return f"can't be started: {error.strerror or error}"
         _log.info("started the web process", extra={"pid": process.pid})
-        self._process = process
+        self._process, self._is_serving = process, False
         has_ended = False
 
         async def converse(scope: trio.CancelScope) -> None:
@@ -230,15 +232,13 @@ class GatewayProcess:
 
     async def _watch(self, connections: trio.Nursery) -> None:
         """Stand in whenever the gateway is silent. Return when it has been silent for too long."""
-        patience_seconds = START_SECONDS
         while True:
-            if await self._is_silent(patience_seconds):
+            if await self._is_silent(SILENCE_SECONDS if self._is_serving else START_SECONDS):
                 _log.warning("the web process doesn't respond")
                 async with self._standing_in("the gateway doesn't respond", connections):
                     if await self._is_silent(HANG_SECONDS):
                         return
                 _log.info("the web process responds again")
-            patience_seconds = SILENCE_SECONDS
 
     async def _is_silent(self, seconds: float) -> bool:
         """Wait for a heartbeat; return whether none has come within ``seconds``.
@@ -270,6 +270,7 @@ class GatewayProcess:
         has_listeners = False
         with suppress(OSError, trio.BrokenResourceError), self._sharing_rules() as generation:
             while received := await self._receive(channel):
+                self._is_serving = has_listeners  # The first message only asks for the sockets.
                 self._heard.set()
                 self._heard = trio.Event()
                 if not has_listeners:

@@ -78,6 +78,26 @@ async def test_a_server_works_without_the_libraries_for_http(
     assert web("GET", "/files", Host="evil.example").status == 403
 
 
+@pytest.mark.parametrize(
+    ("function", "seconds"),
+    [
+        pytest.param("socket.recv_fds", 3, id="after it has asked for the sockets"),
+        pytest.param("uvloop.run", 11, id="before that", marks=pytest.mark.slow),
+    ],
+)
+async def test_the_first_request_waits_for_a_slow_start(
+    make_cluster: MakeCluster, tmp_path: Path, function: str, seconds: int
+) -> None:
+    delayed = f"{function} = lambda *given, real={function}: time.sleep({seconds}) or real(*given)"
+    (tmp_path / "sitecustomize.py").write_text(f"import socket, time, uvloop; {delayed}")
+    cluster = make_cluster(1)
+    cluster.prefix = ("env", f"PYTHONPATH={tmp_path}:{ROOT}")
+    await cluster.start()
+    began = trio.current_time()
+    assert web_of(cluster)("GET", "/files").status == 200
+    assert trio.current_time() - began >= seconds, "the start wasn't delayed"
+
+
 async def test_a_server_survives_that_it_can_start_no_process(make_cluster: MakeCluster) -> None:
     """Because its clients use all the files that it may open."""
     cluster = make_cluster(1)
