@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 from collections import Counter
 from http import HTTPStatus
 from typing import Final
@@ -17,6 +18,13 @@ LINGER_SECONDS: Final = 1
 """How long to wait for more from a client whose request has been refused."""
 UNAUTHENTICATED_BYTES_MAX: Final = 128 * 1024
 """How much of a body to receive from a client that has to sign in first."""
+_WAITING_MAX: Final = 4096
+
+
+def _waiting_max_default() -> int:
+    """Leave open files for requests, even if both ports have as many waiting connections of both kinds as they may."""
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return _WAITING_MAX if files == resource.RLIM_INFINITY else min(_WAITING_MAX, files // 5)
 
 
 @attrs.define(eq=False)
@@ -31,6 +39,10 @@ class ConnectionLimits:
     """How long a request may take from its first byte to the end of its headers."""
     unread_seconds: float = 60.0
     """How long a client may leave a response unread."""
+    closing_seconds: float = 30.0
+    """How long a client that has received everything may take to confirm the end of TLS."""
+    waiting_max: int = attrs.field(factory=_waiting_max_default)
+    """How many connections of a port can be idle. As many again can be in the middle of a request's head."""
     _connections: Counter[str] = attrs.field(factory=Counter, init=False)
 
     @classmethod

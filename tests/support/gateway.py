@@ -132,12 +132,12 @@ def web_next_to(client_port: int, **settings: Any) -> Iterator[Web]:
 
 
 @contextmanager
-def serving(api, limits, last_seconds, close=lambda: None) -> Iterator[tuple[int, Callable[[], object]]]:
+def serving(api, limits, last_seconds, close=lambda: None, tls=None) -> Iterator[tuple[int, Callable[[], object]]]:
     """Serve an API in a thread. Yield its port, and a function that stops it. ``close`` is called in its loop."""
     loop, stop = uvloop.new_event_loop(), asyncio.Event()
 
     async def serve():
-        await Port(api, limits, RequestCounts("HTTP")).serve([listener], stop, last_seconds)
+        await Port(api, limits, RequestCounts("HTTP"), tls).serve([listener], stop, last_seconds)
         close()
 
     def run():

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import logging
 import math
 import socket
 import sys
+import termios
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 from enum import Enum, auto
@@ -29,8 +31,6 @@ from fileserver.host.problems import Problem
 from fileserver.host.responses import WITHOUT_BODY, head_of, length_of
 from fileserver.host.tls_acceptor import user_of
 
-WAITING_MAX: Final = 500
-"""How many connections can wait for a request. Beyond that, the one that has waited longest is closed."""
 _BUFFER_BYTES: Final = 512 * 1024
 """Stop reading while the API hasn't taken this much of a body."""
 _TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
@@ -48,8 +48,10 @@ class Shared:
     counts: RequestCounts
     connections: set[Connection] = attrs.field(factory=set)
     """The connections that are open, or whose last request is still being executed."""
-    waiting: dict[Connection, None] = attrs.field(factory=dict)
-    """The connections that wait for a request, oldest first."""
+    idle: dict[Connection, None] = attrs.field(factory=dict)
+    """The connections that wait for a request to begin, oldest first."""
+    in_head: dict[Connection, None] = attrs.field(factory=dict)
+    """Those that wait for the rest of a head. They are limited separately, so idle ones never displace a request."""
 
 
 class _Client(NamedTuple):
@@ -69,6 +71,8 @@ class _State(Enum):
     """There is a deadline only while the API waits for the body."""
     STREAMING = auto()
     """Sending the pieces of a response. There is a deadline only after the client has closed its side."""
+    CLOSING = auto()
+    """The task has ended, but the transport may still be sending. With TLS, the deadline counts from its last byte."""
 
 
 class Connection(asyncio.Protocol):
@@ -86,7 +90,7 @@ class Connection(asyncio.Protocol):
         self._deadline = math.inf
         self._waiters: list[asyncio.Future[None]] = []  # Two at most, as the API may receive in a task of its own.
         self._is_admitted = False  # The connection counts towards the limit of its address.
-        self._has_eof = False
+        self._has_eof = self._is_lost = False
         self._is_last = False  # Close after the current response.
         self._is_reading = self._is_writable = True
 
@@ -115,10 +119,8 @@ class Connection(asyncio.Protocol):
         """See asyncio.Protocol."""
         parser, was_in_head = self._parser, self._parser.is_in_head
         self._parse(data)
-        if parser.requests or parser.failure:
+        if parser.requests or parser.failure or (parser.is_in_head and not was_in_head):
             self._wake()
-        elif parser.is_in_head and not was_in_head and self._is_admitted:
-            self._deadline = monotonic() + self._shared.limits.head_seconds
 
     def eof_received(self) -> bool:
         """Go on answering a client that has only said that it sends no more, as ``nc -N`` does. It may also be gone."""
@@ -130,10 +132,12 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Let the current request finish, but not its response: a watch may have nothing to send for a long time."""
-        self._has_eof = self._is_last = self._is_writable = True
+        self._has_eof = self._is_lost = self._is_last = self._is_writable = True
         self._wake()
         if self._state is _State.STREAMING:
             self._task.cancel()
+        elif self._state is _State.CLOSING:
+            self._forget()
 
     def pause_writing(self) -> None:
         """See asyncio.Protocol."""
@@ -148,18 +152,50 @@ class Connection(asyncio.Protocol):
 
     def check_deadline(self, now: float) -> None:
         """Give up on a client that has been silent for too long."""
+        limits = self._shared.limits
+        if self._state is _State.CLOSING and self._client.is_encrypted and self.is_delivering():
+            self._deadline = monotonic() + limits.closing_seconds
         if now < self._deadline:
             return
-        limits = self._shared.limits
         if self._state is _State.ANSWERING:
             why = f"nothing was changed: the content is incomplete, and nothing came for {limits.body_seconds:g} s"
         elif self._state is _State.WAITING and self._parser.is_in_head:
             why = f"the request didn't arrive within {limits.head_seconds:g} s"
         else:
-            self._transport.close()
+            self._end_silence()
             return
         self._parser.stop(Problem(HTTPStatus.REQUEST_TIMEOUT, why))
         self._wake()
+
+    def _end_silence(self) -> None:
+        if self._state is _State.CLOSING:
+            self._transport.abort()
+        elif self._state is _State.STREAMING:
+            self._transport.close()
+        elif self.is_delivering():  # The client isn't idle, and may send another request after this response.
+            self._deadline = monotonic() + self._shared.limits.idle_seconds
+        else:
+            self.shut_down()
+
+    def is_delivering(self) -> bool:
+        """Return whether a response is still on its way. Ask the kernel too, since TLS hides one of its buffers."""
+        if self._is_lost:
+            return False
+        if self._transport.get_write_buffer_size():
+            return True
+        if sys.platform == "linux" and (client := self._transport.get_extra_info("socket")) is not None:
+            with suppress(OSError, ValueError):  # The socket has just been closed.
+                return any(fcntl.ioctl(client.fileno(), termios.TIOCOUTQ, bytes(4)))
+        return False
+
+    def displace(self) -> None:
+        """Stop waiting for a request, because too many newer connections wait."""
+        if self._parser.is_in_head:
+            why = "too many connections are in the middle of a request's head; send the request again"
+            self._parser.stop(Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"}))
+            self._wake()
+        elif not self._parser.requests:  # A request may have arrived in this turn of the loop.
+            self.shut_down()
 
     def gives_way_to(self, address: str) -> bool:
         """End a response to this address if its client has closed its side, as it does to end a watch; say if so."""
@@ -258,37 +294,55 @@ class Connection(asyncio.Protocol):
                     self._is_last = True
                     response = shared.api.error_response(parser.failure, None)
                     shared.counts.add("other", response.status, monotonic_ns())
-                    self._write(head_of(response, ["Connection: close"]) + cast("bytes", response.body))
+                    content = b"" if parser.is_head_request else cast("bytes", response.body)
+                    self._write(head_of(response, ["Connection: close"]) + content)
                     await self._linger(LINGER_SECONDS)
                 elif self._has_eof:
                     break
                 else:
-                    self._begin_waiting()
-                    await self._change()
-                    shared.waiting.pop(self, None)
+                    waiting = self._begin_waiting()
+                    try:
+                        await self._change()
+                    finally:
+                        waiting.pop(self, None)
         except Exception:  # noqa: BLE001 - only this connection ends
             _log.exception("can't send an HTTP response")
             self._transport.abort()
         finally:
-            self._transport.close()
-            shared.waiting.pop(self, None)
-            shared.connections.remove(self)
+            self._close()
+
+    def _close(self) -> None:
+        """Close once everything is sent. The kernel ends the connection earlier if the client stops reading."""
+        is_encrypted = self._client.is_encrypted
+        self._state = _State.CLOSING
+        self._deadline = monotonic() + self._shared.limits.closing_seconds if is_encrypted else math.inf
+        if self._is_lost:
+            self._forget()
+        elif not (is_encrypted and self.is_delivering()):  # The buffers of TLS are too large to go uncounted.
             self._leave()
+        self._transport.close()
+
+    def _forget(self) -> None:
+        self._shared.connections.remove(self)
+        self._leave()
 
     def _leave(self) -> None:
         if self._is_admitted:
             self._is_admitted = False
             self._shared.limits.remove(self._client.other_machine)
 
-    def _begin_waiting(self) -> None:
-        limits, waiting = self._shared.limits, self._shared.waiting
-        if len(waiting) >= WAITING_MAX:
+    def _begin_waiting(self) -> dict[Connection, None]:
+        """Join one of the queues of waiting connections, and return that queue."""
+        shared, limits = self._shared, self._shared.limits
+        waiting = shared.in_head if self._parser.is_in_head else shared.idle
+        if len(waiting) >= limits.waiting_max:
             oldest = next(iter(waiting))
             del waiting[oldest]
-            oldest.shut_down()
+            oldest.displace()
         waiting[self] = None
         seconds = limits.head_seconds if self._parser.is_in_head else limits.idle_seconds
         self._state, self._deadline = _State.WAITING, monotonic() + (seconds if self._is_admitted else LINGER_SECONDS)
+        return waiting
 
     async def _answer(self, head: Head) -> None:
         shared, began_ns, (address, _, user, is_encrypted) = self._shared, monotonic_ns(), self._client
@@ -316,7 +370,8 @@ class Connection(asyncio.Protocol):
         while not self._is_writable:
             await self._change()
         if self._is_last and (not body.is_complete or len(self._parser.requests) > 1):
-            await self._linger(LINGER_SECONDS if request.is_unauthenticated else REQUEST_SECONDS)
+            is_silent = self._parser.failure is not None and self._parser.failure.status == HTTPStatus.REQUEST_TIMEOUT
+            await self._linger(LINGER_SECONDS if request.is_unauthenticated or is_silent else REQUEST_SECONDS)
 
     async def _send(self, head: Head, response: Response) -> None:
         body, content = head.body, response.body

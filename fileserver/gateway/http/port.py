@@ -43,10 +43,14 @@ class Port:
                 acceptor.start(listeners)
                 accepting.callback(acceptor.stop)
             await stop.wait()
+        deadline = monotonic() + last_seconds
         if tasks := [each.shut_down() for each in connections]:
             _, unfinished = await asyncio.wait(tasks, timeout=last_seconds)
             for task in unfinished:
                 task.cancel()
+        # The end of the process would discard what the transports haven't sent yet.
+        while monotonic() < deadline and any(each.is_delivering() for each in connections):  # noqa: ASYNC110 - no event
+            await asyncio.sleep(_CHECK_SECONDS)
 
     async def _check_deadlines(self) -> None:
         while True:

@@ -20,6 +20,8 @@ from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1
 """How long to accept nobody after the system ran out of files."""
+_NEVER_SECONDS: Final = 365 * 24 * 3600
+"""uvloop's timeout for closing would discard what a slow client hasn't read yet, so `Connection` has its own."""
 
 
 def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) -> Encryption:
@@ -107,6 +109,7 @@ class HttpsAcceptor:
                     client,
                     ssl=self._port.context if uses_tls else None,
                     ssl_handshake_timeout=seconds if uses_tls else None,
+                    ssl_shutdown_timeout=_NEVER_SECONDS if uses_tls else None,
                 )
             except BaseException:
                 client.close()

@@ -8,7 +8,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from fileserver.gateway.http import connection
 from fileserver.host.http_parser import NOT_HTTP
 from tests.support.gateway import Web, web_next_to
 
@@ -92,13 +91,9 @@ def test_the_size_of_a_head_is_limited_however_it_arrives(web: Web) -> None:
     assert web("GET", "/files?limit=0", Cookie="x" * 70_000).status == 431
 
 
-def test_silent_connections_make_room_for_others(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "WAITING_MAX", 2)
-    with web.connect() as first, web.connect() as second, web.connect() as third:
-        assert first.recv(1) == b""
-        for each in (second, third):
-            each.sendall(b"GET /files HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            assert each.recv(12) == b"HTTP/1.1 200"
+def test_a_refused_head_request_gets_no_content(web: Web) -> None:
+    for request in (b"HEAD /files HTTP/1.1\r\n\r\n", b"HEAD / HTTP/2.0\r\n\r\n", b"HEAD /" + b"x" * 70_000):
+        assert everything_said(web, request).endswith(b"\r\n\r\n")
 
 
 def test_clients_that_send_everything_before_they_read_get_early_responses(web: Web) -> None:

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import socket
+import ssl
 import threading
+import time
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPResponse, IncompleteRead
+from pathlib import Path
 
 import pytest
 
@@ -22,6 +25,7 @@ from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.http_parser import HEAD_BYTES_MAX
 from fileserver.host.origins import Origins, is_foreign_to_s3
 from fileserver.host.problems import Problem
+from fileserver.host.tls_acceptor import TlsPort
 from tests.support import gateway
 
 CONFIG = parse_config("1 files.example.com 8080")
@@ -29,6 +33,7 @@ PATIENCE = 60
 PIECE = bytes(1 << 16)
 LARGE = 1 << 27
 """More than the buffers of two sockets can take."""
+WHOLE = 1 << 23
 
 
 class Port:
@@ -40,6 +45,7 @@ class Port:
         self.stop: Callable[[], object] = lambda: None
         self.has_begun, self.may_go_on, self.has_ended = threading.Event(), threading.Event(), threading.Event()
         self.produced_bytes = 0
+        self.tls: ssl.SSLContext | None = None
 
     async def handle(self, request: Request) -> Response:
         is_foreign = is_foreign_to_s3(request.method, request.raw_query, request.headers)
@@ -48,6 +54,8 @@ class Port:
         path = request.raw_path.decode()
         if path == "/refuse":
             return Response(403)
+        if path == "/whole":
+            return Response(200, {}, bytes(WHOLE))
         if path == "/broken-header":
             return Response(200, {"a": "b\r\nc: d"})
         if path in {"/large", "/failing", "/short"}:
@@ -73,14 +81,21 @@ class Port:
 
     def connect(self, sent: bytes = b"") -> socket.socket:
         client = socket.create_connection(self.address, PATIENCE)
+        if self.tls is not None:
+            client = self.tls.wrap_socket(client, server_hostname="127.0.0.1")
         client.sendall(sent)
         return client
 
 
 @contextmanager
-def serving(**limits: float) -> Iterator[Port]:
+def serving(certificates: Path | None = None, **limits: float) -> Iterator[Port]:
     port, patient = Port(), {"idle_seconds": PATIENCE, "head_seconds": PATIENCE, "unread_seconds": PATIENCE}
-    with gateway.serving(port, ConnectionLimits(**patient | limits), PATIENCE) as (number, port.stop):
+    tls = None
+    if certificates is not None:
+        tls = TlsPort(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+        tls.context.load_cert_chain(certificates / "server-1.pem", certificates / "server-1.key")
+        port.tls = ssl.create_default_context(cafile=certificates / "ca.pem")
+    with gateway.serving(port, ConnectionLimits(**patient | limits), PATIENCE, tls=tls) as (number, port.stop):
         port.address = ("127.0.0.1", number)
         try:
             yield port
@@ -219,18 +234,78 @@ def test_a_body_that_ends_early_is_an_error(port: Port) -> None:
         assert error_on(client) == (400, "IncompleteBody")
 
 
-def test_silent_clients_are_disconnected() -> None:
-    with serving(idle_seconds=0.1) as port, port.connect() as client:
+@pytest.fixture(params=["plain", "tls"])
+def tls(request: pytest.FixtureRequest, certificates: Path) -> Path | None:
+    return certificates if request.param == "tls" else None
+
+
+def test_silent_clients_are_disconnected(tls: Path | None) -> None:
+    with serving(tls, idle_seconds=1 if tls else 0.1) as port, port.connect() as client:
+        with socket.create_connection(port.address, PATIENCE) as without_handshake:
+            assert rest_of(without_handshake) == b""
         assert rest_of(client) == b""
-    with serving(head_seconds=0.1) as port, port.connect(b"GET / HT") as client:
+    with serving(tls, head_seconds=0.1) as port, port.connect(b"GET / HT") as client:
         assert error_on(client) == (400, "RequestTimeout")
-    with serving(unread_seconds=2) as port, port.connect(head("PUT /b/k", "Content-Length: 5")) as client:
+    with serving(tls, unread_seconds=1) as port, port.connect(head("PUT /b/k", "Content-Length: 5")) as client:
         assert error_on(client) == (400, "RequestTimeout")
 
 
-def test_the_connection_that_has_waited_longest_makes_room(port: Port, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "WAITING_MAX", 2)
-    with ExitStack() as stack:
+def test_a_client_that_reads_nothing_is_disconnected(tls: Path | None) -> None:
+    with serving(tls, unread_seconds=0.5) as port, port.connect(head("GET /large")):
+        assert port.has_ended.wait(PATIENCE)
+        assert port.produced_bytes < LARGE / 2
+
+
+def test_a_client_that_never_confirms_the_end_of_tls_is_disconnected(certificates: Path) -> None:
+    with serving(certificates, closing_seconds=0.1) as port, port.connect(head("GET /", "Connection: close")) as client:
+        assert rest_of(client).endswith(sha256(b""))
+        assert socket.socket.recv(client, 1) == b""
+
+
+def test_a_response_on_its_way_outlasts_the_timeouts_for_idling_and_closing(tls: Path | None) -> None:
+    with (
+        serving(tls, idle_seconds=1, closing_seconds=1) as port,
+        port.connect(head("GET /whole")) as lasting,
+        port.connect(head("GET /whole", "Connection: close")) as closing,
+    ):
+        time.sleep(2)
+        lasting.sendall(head("GET /", "Connection: close"))
+        assert len(body_on(closing)) == WHOLE
+        said = rest_of(lasting)
+    assert (len(said) > WHOLE, said[-32:]) == (True, sha256(b""))
+
+
+def test_a_stop_waits_for_a_response_on_its_way(tls: Path | None) -> None:
+    with serving(tls) as port, port.connect(head("GET /whole")) as client, response_on(client) as response:
+        port.stop()
+        assert len(response.read()) == WHOLE
+
+
+def test_only_unfinished_requests_displace_an_unfinished_request(tls: Path | None) -> None:
+    with serving(tls, waiting_max=2) as port, ExitStack() as stack:
+
+        def wait_with(beginning: bytes) -> socket.socket:
+            body_on(client := stack.enter_context(port.connect(head("GET /") + beginning)))
+            return client
+
+        first, second, _ = (wait_with(head("GET /")[:-2]) for _ in range(3))
+        idle, *_ = (wait_with(b"") for _ in range(3))
+        assert rest_of(idle) == b""
+        second.sendall(b"\r\n")
+        assert body_on(second) == sha256(b"")
+        assert error_on(first) == (503, "SlowDown")
+
+
+def test_silent_connections_make_room_for_others() -> None:
+    with serving(waiting_max=2) as port, port.connect() as first, port.connect() as second, port.connect() as third:
+        assert rest_of(first) == b""
+        for each in (second, third):
+            each.sendall(head("GET /"))
+            assert body_on(each) == sha256(b"")
+
+
+def test_the_connection_that_has_waited_longest_makes_room(tls: Path | None) -> None:
+    with serving(tls, waiting_max=2) as port, ExitStack() as stack:
         clients = []
         for _ in range(3):
             clients.append(stack.enter_context(port.connect(head("GET /"))))
