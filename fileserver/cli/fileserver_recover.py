@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -11,16 +11,19 @@ import click
 
 from fileserver.cli.common import PathOption, explain, fail
 from fileserver.cli.fileserver_check import EXIT_DAMAGED
+from fileserver.cli.fs_commands.first_run import accepts
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of, servers_in
 from fileserver.cli.terminal import visible
 from fileserver.client import Client, ClientError
-from fileserver.config import ConfigError, load_config
+from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.host.programs import as_typed
+from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import tls_of
 from fileserver.server.directory import members_file, new_cluster
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.members_file import Members, first_members
+from raftnode.network.tls.files import CertificateError, TlsFiles
 from raftnode.storage.errors import DirectoryInUse, DiskFull, StorageError, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
 
@@ -61,7 +64,7 @@ def recover(
             members = first_members(members, config)
         if contents is None or members is None or contents.server_id not in members.servers:
             fail(f"{directory} has no files of a server")
-        _refuse_if_the_cluster_works(contents.server_id, members)
+        _refuse_if_the_cluster_works(contents.server_id, members, _tls_for(directory, config, contents.server_id))
         _ask(directory, contents, members, yes=yes)
         new = new_cluster.make_new_cluster(
             OsFileSystem(), directory, members.servers[contents.server_id], time.time_ns() // 1000
@@ -79,6 +82,11 @@ def recover(
         fail(explain(error), EXIT_DAMAGED)
     server = contents.server_id
     print(f"server {server} is a cluster of its own now; files: {new.files}, next version {new.version + 1}")
+    if lost := {path for damage in contents.damaged_content if not damage.is_in_log for path in damage.paths}:
+        print(
+            f"content is missing for {len(lost)} path{'s' if len(lost) > 1 else ''}: copy the files that "
+            f"{as_typed(f'bin/fileserver check {directory}')} names from another server's content/ before you erase it"
+        )
     start = as_typed(f"bin/fileserver --config cluster.json --id {server} --dir {directory}")
     print(f"start it with {start}\nand add others with {as_typed('bin/fs members add')}")
     print("these have to start with empty directories")
@@ -91,18 +99,36 @@ def recover(
 _HOW_TO_CHOOSE: Final = as_typed("bin/fileserver check shows which one knows most")
 
 
-def _refuse_if_the_cluster_works(server_id: int, members: Members) -> None:
-    """End the program if the other servers have a leader."""
+def _tls_for(directory: Path, config: ClusterConfig | None, server_id: int) -> TlsFiles | None:
+    """Return the files with which a server that doesn't run would connect to the others."""
+    if config is not None:
+        return config.tls_files("client", server_id)
+    server = LocalServer.read(directory)
+    return None if server is None else server.tls
+
+
+def _refuse_if_the_cluster_works(server_id: int, members: Members, tls: TlsFiles | None) -> None:
+    """End the program if the other servers have a leader. Ask them all, since one may be cut off or empty."""
     addresses = [server.client for other, server in members.servers.items() if other != server_id]
-    if not addresses:
-        return
-    with suppress(ClientError), Client(addresses, timeout_seconds=ANSWER_SECONDS, tls=tls_of(addresses)) as client:
-        status = client.status()
-        if status["leader"] not in (None, server_id):
-            fail(
-                f"the cluster works without server {server_id}: server {status['leader']} leads it. Start server "
-                f"{server_id} as usual, with an empty directory if its files are damaged"
-            )
+    tls = tls_of(addresses) or tls
+
+    def leader_at(address: Address) -> int | None:
+        try:
+            with Client(address, timeout_seconds=ANSWER_SECONDS, tls=tls) as client:
+                leader: int | None = client.status()["leader"]
+                return leader
+        except (ClientError, CertificateError) as error:
+            if accepts(address):
+                click.echo(f"{address} runs, but can't be asked whether the cluster works: {error}", err=True)
+            return None
+
+    with ThreadPoolExecutor(len(members.servers)) as threads:
+        leaders = {*threads.map(leader_at, addresses)} - {None, server_id}
+    if leaders:
+        fail(
+            f"the cluster works without server {server_id}: server {leaders.pop()} leads it. Start server "
+            f"{server_id} as usual, with an empty directory if its files are damaged"
+        )
 
 
 def _ask(directory: Path, contents: Contents, members: Members, *, yes: bool) -> None:
