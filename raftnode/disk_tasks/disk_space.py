@@ -93,6 +93,12 @@ class DiskSpace:
         self._storage.attachments_lack_room = lack_room
         self._wanted.set()
 
+    def set_snapshot_lacks_room(self, lacks_room: bool) -> None:
+        """Note whether a snapshot is waiting for room, which further changes must not take."""
+        if lacks_room != self._storage.snapshot_lacks_room:
+            self._storage.snapshot_lacks_room = lacks_room
+            self._wanted.set()
+
     def hear(self, sender: int, flags: int) -> None:
         """Note the flags of a message from another server."""
         if flags != self._flags_of.get(sender):
@@ -223,7 +229,7 @@ class DiskSpace:
                 await self._runtime.run_blocking(self._storage.prepare_next)
             if self._storage.disk_full:
                 if not was_full:
-                    why = "only the space that is reserved for the log is left"
+                    why = "only the space that is reserved for the log and the next snapshot is left"
                     self._say("the disk is full: no new changes are taken until there is room", why=why)
                     await self._free()
                 was_full = True

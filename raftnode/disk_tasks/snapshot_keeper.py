@@ -13,6 +13,10 @@ get the snapshot. In memory, only the newest entries are kept; the others are re
 after that. Otherwise a follower that needs longer than it takes to make two more snapshots would have to start again
 and again. It does have to if the log becomes larger than `FOLLOWERS_LOG` allows, or if the disk is full.
 
+**Without room.** Only a snapshot can shorten the log, so the disk counts as full while one doesn't fit. The previous
+snapshot and its log are given up then. They are about as large as the newest snapshot, so deleting what was added since
+is enough to go on.
+
 **Damage.** A follower that asks for a snapshot again after receiving all of it couldn't use it. Then the file is
 checked, and replaced by a new snapshot if it is damaged.
 
@@ -27,6 +31,7 @@ writes the file. A received state is built next to the current one, and replaces
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 
 from raftnode.attachments import Attachments
 from raftnode.disk_tasks.saver import Saver
@@ -78,6 +83,7 @@ class SnapshotKeeper:
         say: Say,
         log_bytes_max: int,
         restored: Callable[[], None],
+        set_lacks_room: Callable[[bool], None],
         runtime: Runtime,
     ) -> None:
         """Start with the newest snapshot in storage.
@@ -91,6 +97,7 @@ class SnapshotKeeper:
             say: called with messages for the server's log.
             log_bytes_max: how many bytes of log lead to a snapshot while the state is small.
             restored: called after a received snapshot has replaced the replica's state.
+            set_lacks_room: called with whether a snapshot is waiting for room.
             runtime: clock and threads.
         """
         self.installing = False
@@ -102,6 +109,7 @@ class SnapshotKeeper:
         self._step = step
         self._say = say
         self._restored = restored
+        self._set_lacks_room = set_lacks_room
         self._runtime = runtime
         self._log_bytes_max = self._due_log_bytes = log_bytes_max
         self._memory_bytes_max = log_bytes_max // MEMORY_FRACTION
@@ -113,6 +121,8 @@ class SnapshotKeeper:
         self._covered_attachment_bytes = 0
         self._is_requested = False
         """Whether to make a snapshot although none is due; for example because the newest one is damaged."""
+        self._without_fallback: SnapshotMeta | None = None
+        """The last snapshot whose predecessor was given up for room."""
         self._sent_whole: set[tuple[int, int, int]] = set()
         """(follower, index, term) of each snapshot that was sent completely."""
         self._wanted = runtime.signal()
@@ -188,6 +198,7 @@ class SnapshotKeeper:
             while self._replica.is_halfway:
                 await self._runtime.sleep(SLICE_US)
             if self.installing or not (self._is_requested or self._is_due):
+                self._set_lacks_room(False)
                 continue
             was_requested, self._is_requested = self._is_requested, False
             try:
@@ -195,8 +206,27 @@ class SnapshotKeeper:
             except DiskFull as error:
                 self._is_requested |= was_requested
                 self._say("no room for a snapshot", why=str(error))
-                await self._runtime.run_blocking(self._storage.remove_spares)
-                await self._runtime.sleep(NO_ROOM_PAUSE_US)
+                self._set_lacks_room(True)
+                if not await self._make_room():
+                    await self._runtime.sleep(NO_ROOM_PAUSE_US)
+                self._wanted.set()  # Changes are refused, so none will trigger the next attempt.
+            else:
+                self._set_lacks_room(False)
+
+    async def _make_room(self) -> bool:
+        """Remove what the newest snapshot covers, if that is intact. Return whether the log has become shorter."""
+        storage, run_blocking = self._storage, self._runtime.run_blocking
+        latest, log_bytes = storage.snapshots.latest, storage.log_bytes
+        if latest is not None and latest != self._without_fallback:
+            with suppress(SnapshotCorrupt, SnapshotGone):
+                await run_blocking(storage.snapshots.check, latest)
+                if not self.installing and latest == storage.snapshots.latest:
+                    self._without_fallback, storage.snapshots.needed = latest, ()
+                    self._step(SnapshotTaken(latest.index, latest.term, latest.size_bytes, latest.index + 1))
+                    await run_blocking(storage.snapshots.remove_old, 1)
+                    await run_blocking(storage.compact, latest.index + 1)
+        await run_blocking(storage.remove_spares)
+        return storage.log_bytes < log_bytes
 
     async def _check_when_doubted(self) -> None:
         while True:

@@ -175,6 +175,7 @@ class Node:
             log,
             _snapshot_log_bytes(options, generator),
             self._snapshot_installed,
+            self._snapshot_lacks_room,
             runtime,
         )
         self._attachments: Attachments | None = None
@@ -594,6 +595,9 @@ class Node:
     def _disk_is_full(self, why: str) -> None:
         self._log("the disk is full: changes wait until there is room", why=why)
         self._storage.remove_spares()
+
+    def _snapshot_lacks_room(self, lacks_room: bool) -> None:
+        self.disk_space.set_snapshot_lacks_room(lacks_room)
 
     def _snapshot_installed(self) -> None:
         """Go on from a snapshot that has replaced the replica's state."""

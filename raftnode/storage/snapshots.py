@@ -194,10 +194,10 @@ class SnapshotStore:
         self.remove_old()
         return meta
 
-    def remove_old(self) -> int:
+    def remove_old(self, count_kept: int = SNAPSHOTS_KEPT) -> int:
         """Remove old snapshots that aren't needed. Return the last entry of the oldest one left. Raises DiskFailed."""
         with self._lock:
-            old = [kept for kept in self._kept[:-SNAPSHOTS_KEPT] if (kept.index, kept.term) not in self.needed]
+            old = [kept for kept in self._kept[:-count_kept] if (kept.index, kept.term) not in self.needed]
             self._kept = [kept for kept in self._kept if kept not in old]
             oldest_index = self._kept[0].index if self._kept else 0
         self._remove([kept.path for kept in old])

@@ -94,6 +94,8 @@ class Storage:
         """An application that keeps files in the directory uses these three."""
         self.attachments_lack_room = False
         """Whether that application finds the disk full."""
+        self.snapshot_lacks_room = False
+        """Whether a snapshot is waiting for room."""
         self._lock_handle = lock_handle
         self._log = log
         self._snapshots = snapshots
@@ -168,11 +170,11 @@ class Storage:
 
     @property
     def disk_full(self) -> bool:
-        """Whether the disk was full at the last attempt to save, to prepare a segment or to write an attachment.
+        """Whether the disk was full at the last attempt to save, or to write a segment, attachment or snapshot.
 
         What is left of the current segment is reserved for changes already in flight: accept no new ones.
         """
-        return self._log.disk_full or self.attachments_lack_room
+        return self._log.disk_full or self.attachments_lack_room or self.snapshot_lacks_room
 
     @property
     def is_using_reserve(self) -> bool:

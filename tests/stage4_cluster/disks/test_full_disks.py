@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import shutil
 from contextlib import closing, suppress
 from pathlib import Path
 
 import boto3
 import pytest
+import trio
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
@@ -257,3 +259,61 @@ async def test_servers_are_not_removed_in_favour_of_one_without_room(mount: Moun
     done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "members", "remove", "1", "2")
     assert done.returncode != 0
     assert "only the servers that would be removed have all large files" in done.stderr
+
+
+@pytest.mark.slow
+async def test_deleting_some_small_files_makes_room_for_a_snapshot(mount: Mount, make_cluster: MakeCluster) -> None:
+    """Only a snapshot frees their space, so the log must not take the room that the snapshot needs."""
+    cluster = on_small_disks(mount, make_cluster(1, history_bytes=0, snapshot_log_bytes=2 * MIB), 192 * MIB)
+    await cluster.start()
+    names: list[str] = []
+    async with connected(cluster.port(1)) as client:
+
+        async def is_written() -> bool:
+            name = f"f/{len(names)}"
+            reply = await client.ask(change("write", name, noise(len(names), 100_000)))
+            if reply.startswith(b"OK "):
+                names.append(name)
+            return reply.startswith(b"OK ")
+
+        async def stays_full() -> bool:
+            failures = cluster.log(1).count("no room for a snapshot")
+            while not await is_written():
+                if cluster.log(1).count("no room for a snapshot") > failures + 1:
+                    return True
+                await trio.sleep(0.1)
+            return False
+
+        with trio.move_on_after(20):
+            await eventually("the disk is full", stays_full, poll=0)
+        for _ in range(len(names) // 2):
+            assert await client.ask(b"delete %b\r\n" % names.pop().encode()) == b"OK\r\n"
+        for _ in range(100):
+            await eventually("changes are accepted again", is_written, 30)
+    cluster.kill(1)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        assert {*await client.list()} == {*names}
+
+
+async def test_recovering_from_a_full_server_names_the_files_that_it_lacks(
+    mount: Mount, make_cluster: MakeCluster
+) -> None:
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster.place(3).mkdir()
+    mount(cluster.place(3), 8 * MIB)
+    await cluster.start()
+    take_the_rest(cluster.place(3))
+    await until_accepted(cluster, noise(0, MIB))
+    await cluster.same_everywhere()
+    await cluster.stop(3)
+    cluster.kill(1, 2)
+    (cluster.place(3) / "other").unlink()
+    done = run_program("fileserver", "recover", "--yes", cluster.place(3))
+    assert "  again has lost content" in done.stderr
+    assert "content is missing for 1 path" in done.stdout
+    for server_id in (1, 2):
+        shutil.copytree(cluster.place(server_id) / "content", cluster.place(3) / "content", dirs_exist_ok=True)
+    await cluster.start(3)
+    async with connected(cluster.port(3)) as client:
+        assert (await client.read("again")).content == noise(0, MIB)
