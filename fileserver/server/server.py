@@ -66,6 +66,8 @@ from statemachine.raft import Raft
 
 HAND_OVER_SECONDS: Final = 1.0
 """How long a stopping leader waits for another server to take over."""
+STOP_TOGETHER_SECONDS: Final = 1.0
+"""How long a server stays after a client's ``stop``. The others need a majority to check that client's permission."""
 CATCH_UP_SECONDS: Final = 0.3
 """How long a stopping server waits for the changes that it doesn't have yet."""
 LAST_RESPONSES_SECONDS: Final = 1.0
@@ -188,8 +190,7 @@ async def serve(
 
             await stop_requested.wait()
             gateway.stop()
-            await node.hand_over(HAND_OVER_SECONDS)
-            await _catch_up(node)
+            await _prepare_to_stop(node, store, is_for_client=stopped_by_client.is_set())
             await clients.stop(ANSWER_SECONDS, _last_error(node.raft))
             with trio.move_on_after(LAST_RESPONSES_SECONDS):
                 await gateway.ended.wait()
@@ -224,6 +225,14 @@ async def _warn_if_exposed(config: ClusterConfig, listening: ServerConfig, node:
     reachable = attrs.evolve(config, servers=(*config.servers, listening))
     if why := why_exposed(reachable, has_users=bool(store.users.by_name)):
         _log.warning("not protected", extra={"why": why})
+
+
+async def _prepare_to_stop(node: Node, store: Store, *, is_for_client: bool) -> None:
+    """Finish what needs the other servers, and what they need of this one."""
+    if is_for_client and store.users.by_name and len(node.raft.configuration.members) > 1:
+        await trio.sleep(STOP_TOGETHER_SECONDS)
+    await node.hand_over(HAND_OVER_SECONDS)
+    await _catch_up(node)
 
 
 async def _catch_up(node: Node) -> None:
