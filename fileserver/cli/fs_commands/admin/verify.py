@@ -44,8 +44,9 @@ def verify(context: click.Context, as_json: bool) -> None:
     administrator(context)
     name = secrets.token_hex(8)
     with connected(context) as client:
-        servers = servers_of(client.status())
+        servers_of(client.status())  # This refuses a server without a cluster.
         client.checkpoint(name)
+        servers = servers_of(client.status())  # Before the checkpoint, the server may have known only earlier members.
         digests, files, unreadable = _digests(context, servers, name)
         for server, path in sorted(unreadable.items()):
             click.echo(f"server {server} can't read {visible(path)}, and no other server has sent it", err=True)
