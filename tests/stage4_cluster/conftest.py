@@ -11,7 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
+from tests.support.aged_cluster import AgedCluster
 from tests.support.client_kinds import KINDS
 from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster, Mount
 from tests.support.effort import effort
@@ -106,6 +108,25 @@ def release_0_3(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_4(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.4.0, which has cluster version 3."""
     return _checkout_of(RELEASES["0.4.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="module")
+def lasting_aged_cluster(tmp_path_factory: pytest.TempPathFactory, release_0_4: Path) -> Iterator[AgedCluster]:
+    cluster = AgedCluster(tmp_path_factory.mktemp("aged"))
+    try:
+        trio.run(cluster.age, release_0_4)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+@pytest.fixture
+async def aged(lasting_aged_cluster: AgedCluster) -> AsyncIterator[AgedCluster]:
+    """A cluster with a past that the tests of a file share. After each test, all its servers must serve its files."""
+    lasting_aged_cluster.configure(1, 2, 3)
+    yield lasting_aged_cluster
+    await lasting_aged_cluster.settle()
+    lasting_aged_cluster.check_logs()
 
 
 def _checkout_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -1,0 +1,230 @@
+"""The operator's commands and the manual's procedures, through each server of a cluster with a past.
+
+Building the cluster takes a while, so the tests share it. Each leaves the servers 2, 3 and 4 running. Those that
+restart servers come last, since that changes how a server has come by its state.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import ssl
+from contextlib import AsyncExitStack, closing
+from http.client import HTTPSConnection
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.support.aged_cluster import FILES, SERVERS, AgedCluster
+from tests.support.clusters import MakeCluster, eventually
+from tests.support.line_client import connected
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
+each_server = pytest.mark.parametrize("server", SERVERS.values(), ids=SERVERS.keys())
+MEMBERS = tuple(SERVERS.values())
+SPARE = 5
+
+
+def others(server: int) -> list[int]:
+    return [each for each in MEMBERS if each != server]
+
+
+def lead_elsewhere(aged: AgedCluster, server: int) -> None:
+    """Make a server a follower. Each of the three leads for one of the others."""
+    aged.fs(server, f"leader --to {MEMBERS[MEMBERS.index(server) - 1]}")
+
+
+async def test_the_servers_agree_on_the_last_change_of_members(aged: AgedCluster) -> None:
+    statuses = await eventually("all servers answer", aged.statuses)
+    (index,) = {each["members_index"] for each in statuses.values()}
+    assert index > 0
+
+
+@each_server
+async def test_looking_at_the_cluster(aged: AgedCluster, server: int) -> None:
+    assert aged.fs(server, f"leader --to {server}") == f"{server} {aged.address(server)}\n"
+    lead_elsewhere(aged, server)
+    shown = aged.fs(server, "status")
+    assert [each for each in (1, *MEMBERS) if aged.address(each) in shown] == [*MEMBERS]
+    assert "with votes of 2, 3, 4," in aged.fs(server, "members")
+    assert "servers 2, 3, 4 hold the same files" in aged.fs(server, "verify")
+    with closing(HTTPSConnection("127.0.0.1", aged.port(server) + 100, timeout=60, context=aged.tls)) as web:
+        for path in ("/health", "/readyz", "/livez", "/status", "/metrics"):
+
+            async def is_ok(path: str = path) -> bool:
+                web.request("GET", path)
+                response = web.getresponse()
+                response.read()
+                return response.status == 200
+
+            await eventually(f"{path} answers", is_ok)
+
+
+@each_server
+async def test_users_and_limits(aged: AgedCluster, server: int, tmp_path: Path) -> None:
+    token = tmp_path / "token"
+    write = f"fs --user anna --token-file {token} write anna/{server}/"
+    token.write_text(aged.fs(server, "users add anna --read anna/"))
+    assert "permission" in aged.run(server, f"{write}a x").stderr
+    aged.fs(server, "users change anna --write anna/ --requests 500")
+    aged.fs(server, f"quota anna/{server}/ --bytes 10G --files 1")
+    token.write_text(aged.fs(server, "users token anna"))
+    assert aged.run(server, f"{write}a x").returncode == 0
+    assert "quota" in aged.run(server, f"{write}b x").stderr
+    assert aged.fs(server, "users key anna")
+    aged.fs(server, "users remove anna")
+    assert [line.split()[0] for line in aged.fs(server, "users").splitlines()] == ["root"]
+
+
+@each_server
+async def test_undoing_a_mistake(aged: AgedCluster, server: int, tmp_path: Path) -> None:
+    aged.fs(server, "keep shop/cache/ --days 0.5 --versions 3")
+    assert "shop/cache/" in aged.fs(server, "keep")
+    version = int(aged.fs(server, "--user root write shop/cache/secret x"))
+    aged.fs(server, "--user root rm -r shop/")
+    assert "shop/video" in aged.fs(server, "--user root log --name shop/ --client root")
+    assert str(version) in aged.fs(server, "--user root versions shop/cache/secret")
+    aged.fs(server, f"--user root get shop/ {tmp_path}/shop --at {version}")
+    assert {name: (tmp_path / name).read_bytes() for name in FILES} == FILES
+    aged.fs(server, f"--user root revert -r shop/ --at {version}")
+    aged.fs(server, "--user root rm shop/cache/secret")
+    aged.fs(server, "purge shop/cache/secret")
+    assert aged.run(server, f"fs --user root read shop/cache/secret --at {version}").returncode == 1
+    aged.fs(server, "keep shop/cache/ --off")
+
+
+@each_server
+async def test_backup_restore_and_copy(aged: AgedCluster, server: int, make_cluster: MakeCluster) -> None:
+    aged.fs(server, f"backup backup-{server}")
+    aged.fs(server, f"restore --check backup-{server}")
+    restored, copied = make_cluster(1), make_cluster(1)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(restored.start)
+        nursery.start_soon(copied.start)
+    at_restored, at_copied = (f"127.0.0.1:{each.port(1)}" for each in (restored, copied))
+    aged.fs(server, f"--servers {at_restored} restore backup-{server}")
+    for query in ("list shop/", "read shop/prices.json", "users", "keep"):
+        expected = aged.fs(server, f"--user root {query}")
+        assert aged.fs(server, f"--user root --servers {at_restored} {query}") == expected
+    aged.fs(server, f"--user root copy shop/ --to {at_copied}")
+    assert aged.fs(server, f"--servers {at_copied} read shop/prices.json").encode() == FILES["shop/prices.json"]
+
+
+async def test_replacing_certificates(aged: AgedCluster) -> None:
+    aged.configure(*MEMBERS)
+    aged.fs(MEMBERS[0], "certificates certificates --config cluster.json --client anna")
+
+    async def are_in_use() -> bool:
+        return all(
+            ssl.get_server_certificate(("127.0.0.1", aged.port(each)))
+            in (aged.certificates / f"server-{each}.pem").read_text()
+            for each in MEMBERS
+        )
+
+    await eventually("the servers use the new certificates", are_in_use)
+
+
+@each_server
+async def test_damaged_content_is_repaired(aged: AgedCluster, server: int) -> None:
+    blobs = [*aged.place(server).glob(f"content/*-{len(FILES['shop/video'])}-*.blob")]
+    assert blobs
+    for blob in blobs:
+        blob.unlink()
+    aged.fs(server, "verify")
+
+    async def is_repaired() -> bool:
+        return all(blob.exists() for blob in blobs)
+
+    await eventually("the content is back", is_repaired)
+
+
+@each_server
+async def test_adding_replacing_and_removing_servers(aged: AgedCluster, server: int) -> None:
+    lead_elsewhere(aged, server)
+    aged.fs(server, f"members add {SPARE} {aged.address(SPARE)}")
+    aged.launch(SPARE)
+    await aged.settle()
+    aged.kill(SPARE)
+    aged.fs(server, f"members replace {SPARE} {aged.address(SPARE + 1)}")
+    aged.launch(SPARE + 1)
+    await aged.settle()
+    aged.expect_end(SPARE + 1)
+    aged.fs(server, f"members remove {SPARE + 1}")
+    assert await aged.exit_status(SPARE + 1) == 0
+    for each in (SPARE, SPARE + 1):
+        shutil.rmtree(aged.place(each))
+
+
+@each_server
+async def test_restarting_and_checking(aged: AgedCluster, server: int) -> None:
+    await aged.stop(server)
+    await aged.leader()
+    assert ": intact;" in aged.run(server, f"fileserver check {aged.place(server)}").stdout
+    refused = aged.run(server, f"fileserver recover --yes {aged.place(server)}")
+    assert f"the cluster works without server {server}" in refused.stderr
+    await aged.start(server)
+
+
+@each_server
+async def test_changing_an_address(aged: AgedCluster, server: int) -> None:
+    for peer in (f"127.0.0.1:{aged.port(each) + 1000}" for each in (9, server)):
+        await aged.stop(server)
+        aged.configure(*MEMBERS)
+        document = json.loads(aged.config_file.read_text())
+        document["servers"][MEMBERS.index(server)]["peer"] = peer
+        aged.config_file.write_text(json.dumps(document))
+        await aged.start(server)
+
+        async def is_known(peer: str = peer) -> bool:
+            statuses = (await aged.statuses() or {}).values()
+            return {each["servers"][MEMBERS.index(server)]["peer"] for each in statuses} == {peer}
+
+        await eventually("all servers know the address", is_known)
+
+
+@each_server
+async def test_stopping_all_servers(aged: AgedCluster, server: int) -> None:
+    aged.fs(server, "--user root stop")
+    assert [await aged.exit_status(each) for each in MEMBERS] == [0, 0, 0]
+    await aged.start(*MEMBERS)
+
+
+async def test_an_admin_can_stop_the_last_server_too(aged: AgedCluster) -> None:
+    """That server needs the others to check the permission, although they have been told to stop."""
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(connected(aged.port(each), tls=aged.tls)) for each in MEMBERS]
+        for client in clients:
+            assert await client.ask(f"auth root {aged.token}\r\n".encode()) == b"OK\r\n"
+        for client in clients:
+            assert await client.ask(b"stop\r\n") == b"OK\r\n"
+            await trio.sleep(0.1)  # As between distant machines.
+    assert [await aged.exit_status(each) for each in MEMBERS] == [0, 0, 0]
+    await aged.start(*MEMBERS)
+
+
+@each_server
+async def test_replacing_a_disk(aged: AgedCluster, server: int) -> None:
+    await aged.refill(server)
+
+
+@each_server
+async def test_a_majority_loses_its_disks(aged: AgedCluster, server: int) -> None:
+    aged.configure(*MEMBERS)
+    aged.kill(*MEMBERS)
+    for each in others(server):
+        shutil.rmtree(aged.place(each))
+    await aged.start(*MEMBERS)
+
+
+@each_server
+async def test_recovering_from_a_lost_majority(aged: AgedCluster, server: int) -> None:
+    aged.configure(*MEMBERS)
+    aged.kill(*MEMBERS)
+    done = aged.run(server, f"fileserver recover --yes {aged.place(server)}")
+    assert done.returncode == 0, done.stderr
+    await aged.start(server)
+    for each in others(server):
+        shutil.rmtree(aged.place(each))
+    aged.fs(server, "members add " + " ".join(f"{each} {aged.address(each)}" for each in others(server)))
+    aged.launch(*others(server))
