@@ -1,7 +1,8 @@
 """The format of backup files.
 
-A backup is the reply to ``backup`` (format 1), to ``export-all`` (format 2, which adds dates and attributes) or to
-``salvage-all`` (format 3, which adds rules and kept versions), cut into blocks that are protected by checksums::
+A backup is the reply to ``backup`` (format 1), to ``export-all`` (format 2, which adds dates and attributes), to
+``salvage-all`` (format 3, which adds rules and kept versions) or to ``salvage-all 1`` (format 4, which adds identities
+and the dates of renames), cut into blocks that are protected by checksums::
 
     quintet backup FORMAT (LF)
     size of the data (4 bytes, big-endian) | data | SHA-256 of the whole file up to here
@@ -24,6 +25,7 @@ _FIRST_WORDS: Final = b"quintet backup "
 _FORMAT_1: Final = _FIRST_WORDS + b"1\n"
 _FORMAT_2: Final = _FIRST_WORDS + b"2\n"
 _FORMAT_3: Final = _FIRST_WORDS + b"3\n"
+_FORMAT_4: Final = _FIRST_WORDS + b"4\n"
 _BLOCK_BYTES: Final = 1024 * 1024
 _BLOCK_BYTES_MAX: Final = 4 * 1024 * 1024
 _SIZE_BYTES: Final = 4
@@ -36,12 +38,16 @@ class BadBackup(Exception):
 class ArchiveWriter:
     """Writes a backup file."""
 
-    def __init__(self, file: BinaryIO, *, has_details: bool = False, has_rules: bool = False) -> None:
+    def __init__(
+        self, file: BinaryIO, *, has_details: bool = False, has_rules: bool = False, has_origins: bool = False
+    ) -> None:
         self._file: Final = file
         self._digest: Final = sha256()
         self._pieces: list[bytes] = []
         self._size_bytes = 0
-        self._write_through(_FORMAT_3 if has_rules else _FORMAT_2 if has_details else _FORMAT_1)
+        self._write_through(
+            _FORMAT_4 if has_origins else _FORMAT_3 if has_rules else _FORMAT_2 if has_details else _FORMAT_1
+        )
 
     def write(self, data: bytes) -> None:
         """Add data to the current block."""
@@ -84,7 +90,7 @@ class ArchiveReader(io.RawIOBase):
         first_line = file.read(len(_FORMAT_1))
         if not first_line.startswith(_FIRST_WORDS):
             raise BadBackup("it isn't a backup made by fs backup")
-        if first_line not in (_FORMAT_1, _FORMAT_2, _FORMAT_3):
+        if first_line not in (_FORMAT_1, _FORMAT_2, _FORMAT_3, _FORMAT_4):
             raise BadBackup("it was made by a newer version of this program, which is needed to read it")
         self._digest.update(first_line)
         self.has_details: Final = first_line != _FORMAT_1

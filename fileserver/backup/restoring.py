@@ -31,7 +31,7 @@ from fileserver.backup.progress import Progress
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.client.session import run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, Proposal, SetRule
-from fileserver.model.files import File, Name
+from fileserver.model.files import File, Name, without_origin
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
@@ -54,9 +54,9 @@ class NotEmpty(Exception):
 class ClusterTooOld(Exception):
     """The cluster can't store the attributes, long names or rules in the backup."""
 
-    def __init__(self, *, has_rules: bool = False) -> None:
-        super().__init__()
-        self.has_rules: Final = has_rules
+    def __init__(self, what: str, cluster_version: int) -> None:
+        super().__init__(f"{what}, which need cluster version {cluster_version}")
+        self.cluster_version: Final = cluster_version
 
 
 @attrs.define
@@ -97,6 +97,8 @@ class Backup:
     checksum: str
     has_details: bool
     """Whether its files have dates and attributes."""
+    has_origins: bool
+    """Whether its files have their identities and the dates of their renames."""
     tally: Tally
     lost: tuple[Name, ...] = ()
     """The files that it lacks, because their content was lost when it was made. They aren't counted in `files`."""
@@ -104,6 +106,7 @@ class Backup:
     """The kept versions that it lacks for the same reason, named as in a dump."""
     has_lost_dates: bool = False
     """Whether it was restored into a cluster whose version has no dates."""
+    has_lost_origins: bool = False
     missing_files: int = 0
     """With `missing_versions`, how much of the backup the cluster lacked at the end of the restore."""
     missing_versions: int = 0
@@ -136,7 +139,9 @@ def check(file: BinaryIO) -> Backup:
     settings = attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=[*settings.rule_set.gaps, *gaps]))
     files, checksum = dump.head.files - settings.rows - len(dump.lost), archive.checksum.hex()
     lost = tuple(dump.lost), tuple(dump.lost_versions)
-    return Backup(dump.head.version, files, settings, checksum, archive.has_details, tally, *lost)
+    return Backup(
+        dump.head.version, files, settings, checksum, archive.has_details, dump.head.has_origins, tally, *lost
+    )
 
 
 def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
@@ -158,13 +163,15 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
         return dump_in(ArchiveReader(file))
 
     cluster_version = cache(partial(cluster_version_of, client))
-    if backup.settings.rule_set and cluster_version() < KEPT_VERSIONS_SINCE:
-        raise ClusterTooOld(has_rules=True)
+    needed = VERSION_4 if backup.has_origins else KEPT_VERSIONS_SINCE
+    if backup.settings.rule_set and cluster_version() < needed:
+        raise ClusterTooOld("rules", needed)
+    backup = attrs.evolve(backup, has_lost_origins=backup.has_origins and cluster_version() < VERSION_4)
     if backup.has_details and cluster_version() < REAL_FILES_SINCE:
         # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
         imports = _imports(read(), cluster_version())
         if any(Proposal((each,)).needed_version > cluster_version() for each, _ in imports):
-            raise ClusterTooOld
+            raise ClusterTooOld("attributes or long names", REAL_FILES_SINCE)
         backup = attrs.evolve(backup, has_lost_dates=True)
     orphans = [*_orphans(read(), backup.lost_versions)] if backup.lost_versions else []
     backup.tally.kept_versions -= len(orphans)
@@ -269,9 +276,10 @@ def _imports(dump: Dump, cluster_version: int, is_wanted: _Filter = lambda *_: T
     def command(name: Name, file: File) -> Change:
         modified_us = file.modified_us if cluster_version >= REAL_FILES_SINCE else 0
         name, _, details = name.partition(SEPARATOR)
+        attributes = file.attributes if cluster_version >= VERSION_4 else without_origin(file.attributes)
         if details:
             details = UNBROKEN + details if cluster_version >= VERSION_4 else details
-            return ImportVersion(name, file.content, file.version, details, file.attributes, modified_us), file.size
-        return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes, modified_us), file.size
+            return ImportVersion(name, file.content, file.version, details, attributes, modified_us), file.size
+        return ImportFile(name, file.content, file.version, file.exptime(0), attributes, modified_us), file.size
 
     return starmap(command, filter(lambda each: is_wanted(*each), dump))

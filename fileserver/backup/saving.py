@@ -26,7 +26,7 @@ def save(client: Client, file: BinaryIO, progress: Progress, *, is_stream: bool 
     attempts_left = 1 if is_stream else ATTEMPTS
     while True:
         try:
-            with dump_of(client, queries.Dump(with_settings=True, with_kept=True)) as dump:
+            with dump_of(client, queries.Dump(with_settings=True, with_kept=True, with_origins=True)) as dump:
                 progress.start(dump.head.files)
                 _write(dump, file, progress)
         except Interrupted:
@@ -44,14 +44,14 @@ def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
     pages = dump.pages()
     first = [*islice(pages, 1)]
     has_details = any(file.modified_us for page in first for _, file in page.files)
-    archive = ArchiveWriter(
-        output, has_details=has_details, has_rules=bool(ClusterSettings.parse(dump.head.settings).rule_set)
-    )
+    has_rules, has_origins = bool(ClusterSettings.parse(dump.head.settings).rule_set), dump.head.has_origins
+    archive = ArchiveWriter(output, has_details=has_details, has_rules=has_rules, has_origins=has_origins)
     write = archive.write
     for piece in encode_dump_head(dump.head):
         write(piece)
     for page in chain(first, pages):
-        *pieces, last_piece = loaded_pieces(tuple(encode_dumped_files(page, with_details=has_details)))
+        encoded = encode_dumped_files(page, with_details=has_details, with_origins=has_origins)
+        *pieces, last_piece = loaded_pieces(tuple(encoded))
         for piece in chain(pieces, dump.pieces()):  # The content of a large file belongs in front of the last line end.
             write(piece)
         write(last_piece)

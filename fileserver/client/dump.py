@@ -8,7 +8,7 @@ from io import BytesIO
 from typing import Final
 
 from fileserver.client.arguments import encode_prefix
-from fileserver.client.errors import UnsupportedError
+from fileserver.client.errors import BadRequestError, UnsupportedError
 from fileserver.client.results import FileInfo, described
 from fileserver.client.session import Download, Session, expect, run
 from fileserver.model import queries
@@ -25,10 +25,14 @@ async def download_newest(session: Session, query: queries.Dump | queries.ListFi
         return await session.download(query)
     except UnsupportedError:
         if isinstance(query, queries.Dump) and query.with_kept:
-            return await download_newest(session, replace(query, with_kept=False))
+            return await download_newest(session, replace(query, with_kept=False, with_origins=False))
         if isinstance(query, queries.Dump) and query.skips_lost:
             return await download_newest(session, replace(query, skips_lost=False))
         return await session.download(replace(query, with_details=False))  # No file has a date or attributes yet.
+    except BadRequestError:
+        if isinstance(query, queries.Dump) and query.with_origins:  # Release 0.4.0 finds one field too many.
+            return await download_newest(session, replace(query, with_origins=False))
+        raise
 
 
 class _Files:

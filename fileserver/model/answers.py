@@ -218,6 +218,8 @@ class DumpHead:
     files: int
     settings: bytes = b""
     """The users, quotas and rules, if the query asks for them (:mod:`fileserver.model.settings`)."""
+    has_origins: bool = False
+    """Whether the files come with their identities and the dates of their renames."""
 
 
 @value

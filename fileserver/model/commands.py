@@ -13,10 +13,19 @@ import attrs
 
 from fileserver.model.contents import Content, size_of
 from fileserver.model.errors import Error
-from fileserver.model.files import FLAGS_MAX, SHORT_NAME_BYTES_MAX, Attributes, Exptime, File, Name, with_flags
+from fileserver.model.files import (
+    FLAGS_MAX,
+    SHORT_NAME_BYTES_MAX,
+    Attributes,
+    Exptime,
+    File,
+    Name,
+    has_origin,
+    with_flags,
+)
 from fileserver.model.users import Author
 from fileserver.model.values import value
-from fileserver.model.versions import REAL_FILES_SINCE
+from fileserver.model.versions import REAL_FILES_SINCE, VERSION_4
 
 T = TypeVar("T")
 
@@ -847,7 +856,8 @@ class Proposal:
             is_new = attributes and (self.is_transaction or self.once is not None or with_flags(0, attributes))
             is_long = len(name_in(each)) > SHORT_NAME_BYTES_MAX and type(each) is not SetQuota
             if is_new or is_long or getattr(each, "modified_us", 0):
-                needed = max(needed, REAL_FILES_SINCE)
+                is_origin = type(each) in (ImportFile, ImportVersion) and has_origin(attributes)
+                needed = max(needed, VERSION_4 if is_origin else REAL_FILES_SINCE)
             needed = max(needed, DECLARATIONS[type(each)].since)
         return needed
 

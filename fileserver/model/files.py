@@ -116,6 +116,11 @@ def after_edit(attributes: Attributes) -> Attributes:
     return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] not in outdated)
 
 
+def has_origin(attributes: Attributes) -> bool:
+    """Return whether the attributes include an identity or the date of a rename."""
+    return bool(attributes) and attributes[0][0] == ORIGIN_ATTRIBUTE
+
+
 def renamed_us_of(attributes: Attributes) -> int:
     """Return when a file was renamed; 0 if it hasn't been since its content was written."""
     return int(attributes[0][1].partition(" ")[0]) if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else 0

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Generator, Iterator, Sequence
+from functools import partial
 from typing import Final, assert_never
 
 from fileserver.model.answers import (
@@ -71,7 +72,17 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import Event
 from fileserver.model.file_locks import encode_spans
-from fileserver.model.files import MICROSECONDS, File, Name, flags_of, identity_of, remaining_seconds
+from fileserver.model.files import (
+    MICROSECONDS,
+    File,
+    Name,
+    flags_of,
+    has_origin,
+    identity_in,
+    identity_of,
+    remaining_seconds,
+    renamed_us_of,
+)
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
 from fileserver.model.s3.buckets import BucketSettings
@@ -240,6 +251,7 @@ def encode_stream(
     """
     is_dump = isinstance(query, Dump)
     with_details = isinstance(query, ListFiles | Dump) and query.with_details
+    encode_files = partial(encode_dumped_files, with_details=with_details)
     collected: list[bytes] = []
     collected_bytes = 0
     for item in items:
@@ -247,12 +259,13 @@ def encode_stream(
             case None:
                 yield None
             case DumpHead():
+                encode_files = partial(encode_files, with_origins=item.has_origins)
                 yield encode_dump_head(item)
             case LostFile():
                 yield (encode_lost_file(item.name),)
             case FilePage() if isinstance(query, Dump):
                 is_checking = query.skips_lost and not item.files
-                yield (CHECKING,) if is_checking else encode_dumped_files(item, with_details=with_details)
+                yield (CHECKING,) if is_checking else encode_files(item)
             case FilePage() | EventPage() | VersionPage() | RulePage():
                 collected.append(_lines_of(item, with_details=with_details))
                 collected_bytes += len(collected[-1])
@@ -293,7 +306,7 @@ def _lines_of(page: FilePage | EventPage | VersionPage | RulePage, *, with_detai
 def encode_dump_head(head: DumpHead) -> Sequence[bytes]:
     """Return what comes before the files of a dump."""
     settings = _sized(b"SETTINGS", [head.settings]) if head.settings else []
-    return [*settings, b"DUMP %d %d\r\n" % (head.version, head.files)]
+    return [*settings, b"DUMP %d %d%b\r\n" % (head.version, head.files, b" 1" if head.has_origins else b"")]
 
 
 def encode_lost_file(name: Name) -> bytes:
@@ -321,7 +334,7 @@ def _details(file: File) -> bytes:
     return b" @%d %b" % (file.modified_us, encode_attributes(file.attributes))
 
 
-def encode_dumped_files(page: FilePage, *, with_details: bool = False) -> list[Piece]:
+def encode_dumped_files(page: FilePage, *, with_details: bool = False, with_origins: bool = False) -> list[Piece]:
     """Return the part of a dump that has these files."""
     pieces: list[Piece] = []
     joined: list[bytes] = []
@@ -330,6 +343,8 @@ def encode_dumped_files(page: FilePage, *, with_details: bool = False) -> list[P
         exptime = remaining_seconds(deadline_us, page.clock_us) if deadline_us else 0
         if attributes and (flags := flags_of(attributes)):
             name = b"%b %d" % (name, flags)
+        if with_origins and has_origin(attributes):
+            name += b" #%d,%d" % (identity_in(attributes), renamed_us_of(attributes))
         if with_details:
             name += _details(file)
         if size <= JOINED_BYTES_MAX and type(content) is bytes:

@@ -210,8 +210,8 @@ def _dump(buffer: ReplyBuffer, line: bytes) -> _Steps[Item]:
     if line.startswith(b"SETTINGS"):
         settings = yield from _content(buffer, int(_SIZED.fields(line)[0]))
         line = yield from _line(buffer)
-    version, files = map(int, _DUMP.fields(line))
-    yield DumpHead(version, files, settings)
+    version, files, origins = (int(each or 0) for each in _DUMP.fields(line))
+    yield DumpHead(version, files, settings, bool(origins))
     while files:
         arrived: list[tuple[Name, File]] = []
         while len(arrived) < files and (record := buffer.record(_FILE_LINE)):
@@ -334,10 +334,12 @@ def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
 
 
 def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]:
-    version, size, exptime, name, flags, date, encoded = fields
+    version, size, exptime, name, flags, identity, renamed, date, encoded = fields
     attributes = parse_attributes(encoded) if encoded else ()
     if flags:
         attributes = with_flags(int(flags), attributes)
+    if identity:
+        attributes = with_origin(attributes, identity=int(identity), renamed_us=int(renamed))
     return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, attributes, int(date or 0)))
 
 
@@ -472,10 +474,10 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
     b"RULES": lambda lines: RulePage(RuleSet.parse(lines)),
 }
 _SIZED: Final = _Form(rb"\w+ <size>")
-_DUMP: Final = _Form(b"DUMP <n> <n>")
+_DUMP: Final = _Form(b"DUMP <n> <n>[ (1)]")
 _LOST: Final = _Form(b"LOST <word>")
 _FILE: Final = _Form(
-    b"FILE <n> <size> <n> <word>[ <n>][ @<n> <json>]",
+    b"FILE <n> <size> <n> <word>[ <n>][ #<n>,<n>][ @<n> <json>]",
     lambda *row: FilePage([_dumped_file(row[:-1], row[-1])], 0),
     is_file=True,
 )

@@ -94,7 +94,9 @@ class SetDetails:
     content: Content
     """A JSON object."""
     modified_us: int = 0
-    """Only for an import."""
+    """Only for an import, as are the following fields."""
+    identity: int = 0
+    renamed_us: int = 0
 
 
 @value

@@ -85,6 +85,7 @@ from fileserver.model.files import (
     attributes_bytes,
     deadline_after,
     flags_of,
+    identity_in,
     identity_of,
     merged_attributes,
     tags_checksum,
@@ -482,6 +483,9 @@ def _import_file(command: ImportFile, state: State) -> int:
     gap = 1 if state.cluster_version >= RECENT_IMPORTS_SINCE else SKIPPED_VERSIONS
     if state.unfinished_import is None or not 0 < command.version <= state.version - gap:
         raise Refused(WrongVersion(state.version))
+    identity = identity_in(command.attributes)
+    if identity > command.version or state.table.name_of(identity) not in (None, command.name):
+        raise Refused(Invalid(Reason.BAD_VERSION))  # Locks rely on no two files ever sharing an identity.
     file = state.table.get(command.name)
     if file is None:
         deadline_us = deadline_after(command.exptime, state.unfinished_import.since_us)

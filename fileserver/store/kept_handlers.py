@@ -29,7 +29,7 @@ from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.versions import VERSION_4
 from fileserver.store.changes import Changes
 from fileserver.store.kept.due import Due
-from fileserver.store.kept.dump_view import UNBROKEN, is_complete, row_from
+from fileserver.store.kept.dump_view import UNBROKEN, is_charged_elsewhere, is_complete, row_from
 from fileserver.store.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.undo import needed_bytes
 from fileserver.store.purges import Purged
@@ -272,7 +272,7 @@ def _import_version(command: ImportVersion, state: State) -> None:
         row = row_from(name, command.details, file, state.unfinished_import.since_us)
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_VERSION)) from error
-    if not is_complete(row):
+    if not is_complete(row) or (is_charged_elsewhere(row) and state.cluster_version < VERSION_4):
         raise Refused(Invalid(Reason.BAD_VERSION))
     following, current = kept.index.next_of(name, row.id), state.table.get(name)
     if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.

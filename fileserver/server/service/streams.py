@@ -34,6 +34,7 @@ from fileserver.model.queries import (
 )
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import LIST
+from fileserver.model.versions import VERSION_4
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -204,11 +205,14 @@ class Streams:
         settings = ClusterSettings.of(store.users.by_name if query.with_settings else {}, store.quotas)
         if query.with_kept:
             settings = attrs.evolve(settings, rule_set=store.rule_set(), rows=store.kept.rows)
-        view, kept = store.view(prefixes), DumpView(store.kept.index if query.with_kept else RowIndex(), clock_us)
+        # Until all servers are upgraded, the previous release has to be able to restore a backup.
+        has_origins = query.with_origins and store.cluster_version >= VERSION_4
+        index = store.kept.index if query.with_kept else RowIndex()
+        view, kept = store.view(prefixes), DumpView(index, clock_us, with_origins=has_origins)
         self._dumps.append(view)
         try:
             count = sum(map(store.count, prefixes)) + settings.rows
-            yield DumpHead(store.version, count, settings.encode() if query.with_settings else b"")
+            yield DumpHead(store.version, count, settings.encode() if query.with_settings else b"", has_origins)
             while view in self._dumps and (
                 files := view.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES) or kept.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES)
             ):

@@ -13,7 +13,17 @@ from typing import Any, Final, get_args
 
 import attrs
 
-from fileserver.model.commands import DECLARATIONS, Proposal, SetUser, StagePiece, TransactionCommand, content_in
+from fileserver.model.commands import (
+    DECLARATIONS,
+    Command,
+    ImportFile,
+    ImportVersion,
+    Proposal,
+    SetUser,
+    StagePiece,
+    TransactionCommand,
+    content_in,
+)
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     FLAGS_ATTRIBUTE,
@@ -22,7 +32,9 @@ from fileserver.model.files import (
     NAME_BYTES_MAX,
     ORIGIN_ATTRIBUTE,
     attributes_bytes,
+    without_origin,
 )
+from fileserver.model.versions import VERSION_4
 
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
@@ -87,7 +99,7 @@ def check_proposal(proposal: Proposal, cluster_version: int) -> None:
         if declaration.since > cluster_version:
             raise ValueError(f"{declaration.title} needs cluster version {declaration.since}, not {cluster_version}")
         for name, is_valid in _FIELDS[type(command)]:
-            if not is_valid(getattr(command, name)):
+            if not is_valid(getattr(command, name)) and not _restores_origin(command, name, cluster_version):
                 raise ValueError(f"invalid {name} in {declaration.title}: {getattr(command, name)!r:.50}")
     if not proposal.is_transaction:
         if len(commands) != 1:
@@ -100,6 +112,13 @@ def check_proposal(proposal: Proposal, cluster_version: int) -> None:
         raise ValueError(f"invalid author: {author!r:.80}")
     if proposal.staged is not None:
         _check_staging(proposal, proposal.staged.number, proposal.staged.sizes)
+
+
+def _restores_origin(command: Command, field: str, cluster_version: int) -> bool:
+    """Return whether a field has valid attributes with an origin, which only an import can set."""
+    if field != "attributes" or not isinstance(command, ImportFile | ImportVersion) or cluster_version < VERSION_4:
+        return False
+    return are_attributes(command.attributes) and _are_new_attributes(without_origin(command.attributes))
 
 
 def _check_staging(proposal: Proposal, number: int, sizes: tuple[int, ...]) -> None:

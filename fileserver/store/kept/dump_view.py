@@ -22,6 +22,8 @@ from fileserver.store.kept.undo import is_record
 
 SEPARATOR: Final = b"\t"
 UNBROKEN: Final = b"+"
+_UNCHARGED: Final = 128
+"""A flag that only dumps have: the content counts for quotas under the name that a rename has given it."""
 _NUMBERS: Final = 8
 _KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, KEPT | EDITED, MARKER, MARKER | BARE)
 
@@ -31,6 +33,8 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
     *words, client = details.split(b",", _NUMBERS)
     numbers = [*map(int, words)]
     flags, row_id, since, since_us, until, until_us, age_us, size = numbers
+    if is_uncharged := size > 0 and flags & ~NULL == KEPT | HAS_CONTENT | _UNCHARGED:
+        flags &= ~_UNCHARGED
     if (
         flags & ~NULL not in _KINDS
         or not all(0 <= number < VERSION_MAX for number in (*numbers, file.version, file.modified_us))
@@ -38,7 +42,9 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
         or len(client) > USER_BYTES_MAX
     ):
         raise ValueError("the details of a version are out of range")
-    charged_bytes = size_of(file.content) + unused_bytes(pieces_of(file.content)) if flags & KEPT else 0
+    charged_bytes = (
+        size_of(file.content) + unused_bytes(pieces_of(file.content)) if flags & KEPT and not is_uncharged else 0
+    )
     later = until, until_us, clock_us - age_us if until else 0, size, file.modified_us if flags & KEPT else 0
     row = Row(name, flags, row_id, file.version, since, since_us, *later, charged_bytes, client=client)
     return row._replace(content=file.content, attributes=file.attributes)
@@ -62,6 +68,11 @@ def has_undo_record(details: bytes) -> bool:
     return flags in (b"%d" % (KEPT | EDITED), b"%d" % (KEPT | EDITED | NULL))
 
 
+def is_charged_elsewhere(row: Row) -> bool:
+    """Return whether a kept version has content of its own that quotas do not count."""
+    return row.flags & ~NULL == KEPT | HAS_CONTENT and row.size > 0 and not row.charged_bytes
+
+
 def is_complete(row: Row) -> bool:
     """Return whether a row has as much content as its details say."""
     if row.flags & EDITED:
@@ -72,7 +83,8 @@ def is_complete(row: Row) -> bool:
 class DumpView:
     """All rows as they were when it was made. It is read like a :class:`~fileserver.store.files.views.StoreView`."""
 
-    def __init__(self, index: RowIndex, clock_us: int) -> None:
+    def __init__(self, index: RowIndex, clock_us: int, *, with_origins: bool = False) -> None:
+        self._with_origins: Final = with_origins
         self._rows = index.copy().all_rows(reverse=True)
         self._clock_us: Final = clock_us
 
@@ -81,10 +93,11 @@ class DumpView:
         files: list[tuple[Name, File]] = []
         for row in self._rows:
             age_us = max(self._clock_us - row.until_clock_us, 0) if row.until else 0
-            numbers = row.flags, row.id, row.since, row.since_us, row.until, row.until_us, age_us, row.size
+            flags = row.flags | (_UNCHARGED if self._with_origins and is_charged_elsewhere(row) else 0)
+            numbers = flags, row.id, row.since, row.since_us, row.until, row.until_us, age_us, row.size
             name = row.name + SEPARATOR + b"%d," * _NUMBERS % numbers + row.client
             size = row.size if row.flags & HAS_CONTENT else size_of(row.content)
-            attributes = without_origin(row.attributes)
+            attributes = row.attributes if self._with_origins else without_origin(row.attributes)
             files.append((name, File(row.version, 0, size, row.content, attributes, row.modified_us)))
             limit_bytes -= size
             if len(files) == limit or limit_bytes <= 0:

@@ -15,8 +15,7 @@ from fileserver.backup.saving import save
 from fileserver.client import Client
 from fileserver.client.session import rule_set_in, run, versions_in
 from fileserver.model.commands import Proposal, SetRule
-from fileserver.model.files import without_origin
-from fileserver.model.keeping.kept import At, Version
+from fileserver.model.keeping.kept import At
 from fileserver.model.queries import ListAllVersions, ListRules, Read
 from tests.stage1_fileserver.backup.test_restoring import backup
 from tests.stage1_fileserver.backup.test_saving import Count
@@ -30,12 +29,6 @@ def everything(client: Client) -> tuple:
     return versions, contents, rule_set_in(run(client.session.call(ListRules())))
 
 
-def as_restored(version: Version) -> Version:
-    """Drop what a backup doesn't have: the identity, and the date of a rename."""
-    file = version.file._replace(attributes=without_origin(version.file.attributes))
-    return version._replace(file=file, renamed_us=0)
-
-
 def test_a_restored_cluster_has_the_same_versions():
     file = BytesIO()
     with standalone_server() as address, Client([address], name="anna") as client:
@@ -47,13 +40,11 @@ def test_a_restored_cluster_has_the_same_versions():
         client.delete("s/b c")
         expected = everything(client)
         save(client, file, Count())
-    assert file.getvalue().startswith(b"quintet backup 3\n")
+    assert file.getvalue().startswith(b"quintet backup 4\n")
     file.seek(0)
     with standalone_server() as address, Client([address]) as client:
         assert restore(client, file, Count()).files == 0
-        found = everything(client)
-        assert [*map(as_restored, expected[0])] == found[0]
-        assert expected[1:] == found[1:]
+        assert everything(client) == expected
         assert run(client.session.call(Read(b"s/a", At(2)))).file.size == 300_000
 
 

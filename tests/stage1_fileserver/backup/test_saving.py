@@ -11,7 +11,7 @@ import pytest
 from fileserver.backup.archive import ArchiveReader
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.saving import ATTEMPTS, save
-from fileserver.client import Client
+from fileserver.client import BadRequestError, Client
 from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a\r\nabc\r\n"
@@ -70,6 +70,20 @@ async def test_the_new_format_is_only_used_once_files_have_dates(date_us: int, f
     async with scripted(script) as servers:
         with Client(servers, timeout_seconds=10) as client:
             await in_thread(lambda: save(client, file, Count()))
-    assert script.requests == [b"salvage-all\r\n", b"salvage 1\r\n", b"export-all\r\n"]
+    assert script.requests == [b"salvage-all 1\r\n", b"salvage 1\r\n", b"export-all\r\n"]
     assert file.getvalue().startswith(first_line)
     assert BufferedReader(ArchiveReader(BytesIO(file.getvalue()))).read() == (exported if date_us else WHOLE)
+
+
+async def test_a_server_without_origins_still_sends_its_kept_versions() -> None:
+    script = Script(b"ERR_CMD_ERR too many fields; usage: salvage-all\r\n", WHOLE)
+    async with scripted(script) as servers:
+        with Client(servers, timeout_seconds=10) as client:
+            await in_thread(lambda: save(client, BytesIO(), Count()))
+    assert script.requests == [b"salvage-all 1\r\n", b"salvage-all\r\n"]
+
+
+async def test_a_backup_that_is_refused_in_every_form_fails() -> None:
+    async with scripted(Script(*[b"ERR_CMD_ERR no\r\n"] * 2)) as servers:
+        with Client(servers, timeout_seconds=10) as client, pytest.raises(BadRequestError):
+            await in_thread(lambda: save(client, BytesIO(), Count()))

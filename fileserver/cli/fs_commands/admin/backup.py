@@ -31,10 +31,11 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
+from fileserver.model.versions import FIRST_RELEASES, REAL_FILES_SINCE, VERSION_4
 from fileserver.store.kept.dump_view import SEPARATOR
 from raftnode.network.tls.files import TlsFiles
 
-_UPGRADE: Final = "start all servers of the cluster, with release 0.3.0 or later"
+_UPGRADE: Final = "start all servers of the cluster, with release {} or later"
 _DASH: Final = "-"
 _STANDARD_OUTPUT: Final = (_DASH, "/dev/stdout", "/dev/fd/1")
 _SHOWN_FILES: Final = 1000
@@ -211,12 +212,7 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
     except BadBackup as error:
         fail(f"{name} can't be restored: {error}")
     except ClusterTooOld as error:
-        needs = (
-            "rules, which need cluster version 3"
-            if error.has_rules
-            else "attributes or long names, which need cluster version 2"
-        )
-        fail(f"{name} has {needs}: {_UPGRADE}")
+        fail(f"{name} has {error}: {_UPGRADE.format(FIRST_RELEASES[error.cluster_version])}")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
@@ -244,8 +240,10 @@ def _report(restored: Backup, done: str, *, as_json: bool) -> None:
     note += "" if restored.settings.users else "; the backup has no users"
     note += f"; it lacks {_count(len(restored.lost), 'lost file')}" if restored.lost else ""
     print(f"{what} {done}, as they were at version {restored.version}{note}")
-    if restored.has_lost_dates:
-        print(f"their dates weren't restored, which needs cluster version 2: next time, {_UPGRADE}", file=sys.stderr)
+    if restored.has_lost_dates or restored.has_lost_origins:
+        what, needed = ("dates", REAL_FILES_SINCE) if restored.has_lost_dates else ("identities", VERSION_4)
+        advice = f"next time, {_UPGRADE.format(FIRST_RELEASES[needed])}"
+        print(f"their {what} weren't restored, which needs cluster version {needed}: {advice}", file=sys.stderr)
 
 
 def _counted(settings: ClusterSettings) -> str:
