@@ -107,6 +107,8 @@ class Backup:
     has_lost_dates: bool = False
     """Whether it was restored into a cluster whose version has no dates."""
     has_lost_origins: bool = False
+    disabled_rules: tuple[tuple[Name, str], ...] = ()
+    """The bucket and id of each lifecycle rule that the restore has disabled, because its date has passed."""
     missing_files: int = 0
     """With `missing_versions`, how much of the backup the cluster lacked at the end of the restore."""
     missing_versions: int = 0
@@ -190,11 +192,25 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
         for is_wanted in _passes(backup, {*orphans}):
             _send_files(Sender(client, progress), read, partial(_imports, cluster_version=version, is_wanted=is_wanted))
         files, versions = _missing(client, backup.tally)
+        backup = _without_passed_dates(backup, time.time_ns() // 1000)
         _end(client, name, backup.settings)
     except (NoSuchFileError, VersionError) as error:
         raise NotEmpty from error
     lost_versions = *backup.lost_versions, *orphans
     return attrs.evolve(backup, lost_versions=lost_versions, missing_files=files, missing_versions=versions)
+
+
+def _without_passed_dates(backup: Backup, now_us: int) -> Backup:
+    """Disable the lifecycle rules that would delete restored files at once. A fixed date has no days to restart."""
+    rule_set, disabled = backup.settings.rule_set, []
+    lifecycles = {bucket: [*rules] for bucket, rules in rule_set.lifecycles.items()}
+    for bucket, rules in lifecycles.items():
+        for place, rule in enumerate(rules):
+            if rule.is_enabled and 0 < rule.date_us <= now_us:
+                rules[place] = rule._replace(is_enabled=False)
+                disabled.append((bucket, rule.id))
+    settings = attrs.evolve(backup.settings, rule_set=attrs.evolve(rule_set, lifecycles=lifecycles))
+    return attrs.evolve(backup, settings=settings, disabled_rules=tuple(disabled))
 
 
 def _orphans(dump: Dump, lost: Collection[Name]) -> Iterator[Name]:

@@ -1,9 +1,10 @@
 """Rules and the settings of buckets as text, which is the same in snapshots, in backups and in the reply to ``rules``.
 
-There are five kinds of line::
+There are six kinds of line::
 
     keep <state> <age> <versions> <known since: version> <date> <ended> <kept versions> <kept bytes> <prefix>
     lifecycle <bucket>/ <rule as JSON>
+    restored <date> <bucket>/
     bucket <bucket>/ <settings as JSON>
     gap <start: version> <date> <end: version> <date> <name>
     gaps <start: version> <date> <end: version> <date> <prefix of a rule>
@@ -37,9 +38,11 @@ class RuleSet:
     rule_gaps: Sequence[tuple[Name, Gap]] = ()
     """The gaps that count for all files of a rule."""
     buckets: Mapping[Name, BucketSettings] = attrs.field(factory=dict)
+    restored_us: Mapping[Name, int] = attrs.field(factory=dict)
+    """When a restore has restarted the days of a bucket's lifecycle rules. Neither backups nor clients get this."""
 
     def __bool__(self) -> bool:
-        return bool(self.rules or self.lifecycles or self.buckets)
+        return bool(self.rules or self.lifecycles or self.buckets or self.restored_us)
 
     def lines(self) -> Iterator[bytes]:
         """Yield the lines, with their line ends."""
@@ -48,6 +51,7 @@ class RuleSet:
             yield b"keep %d %d %d %d %d %d %d %d %b\n" % (*numbers, prefix)
         for bucket, rules in self.lifecycles.items():
             yield from (b"lifecycle %b %b" % (bucket, encode_lifecycle((rule,))) for rule in rules)
+        yield from (b"restored %d %b\n" % (date_us, bucket) for bucket, date_us in self.restored_us.items())
         yield from (b"bucket %b %b\n" % (bucket, settings.encoded) for bucket, settings in self.buckets.items())
         for word, gaps in ((b"gaps", self.rule_gaps), (b"gap", self.gaps)):
             yield from (b"%b %d %d %d %d %b\n" % (word, *start, *end, name) for name, (start, end) in gaps)
@@ -58,7 +62,7 @@ class RuleSet:
         rules = []
         gaps: dict[bytes, list[tuple[Name, Gap]]] = {b"gap": [], b"gaps": []}
         lifecycles: dict[Name, list[LifecycleRule]] = {}
-        buckets = {}
+        buckets, restored_us = {}, {}
         for line in filter(None, text.split(b"\n")):
             word, _, rest = line.partition(b" ")
             if word == b"keep":
@@ -67,6 +71,9 @@ class RuleSet:
             elif word == b"lifecycle":
                 bucket, rule = rest.split(b" ", 1)
                 lifecycles.setdefault(_fields(bucket, 0)[1], []).extend(parse_lifecycle(rule))
+            elif word == b"restored":
+                (date_us,), bucket = _fields(rest, 1)
+                restored_us[bucket] = date_us
             elif word == b"bucket":
                 bucket, encoded = rest.split(b" ", 1)
                 buckets[bucket] = BucketSettings.parse(encoded)
@@ -77,7 +84,7 @@ class RuleSet:
                 gaps[word].append((name, Gap(Instant(*numbers[:2]), Instant(*numbers[2:]))))
             else:
                 raise ValueError("a line isn't about a rule")
-        return cls(rules, lifecycles, gaps[b"gap"], gaps[b"gaps"], buckets)
+        return cls(rules, lifecycles, gaps[b"gap"], gaps[b"gaps"], buckets, restored_us)
 
 
 def _fields(text: bytes, count: int) -> tuple[list[int], Name]:

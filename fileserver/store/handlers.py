@@ -95,7 +95,7 @@ from fileserver.model.files import (
 from fileserver.model.multipart import PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX, MultipartUpload
 from fileserver.model.names import is_too_long
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
+from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.changes import Changes
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.compaction import compact
@@ -521,6 +521,9 @@ def _end_import(command: EndImport, state: State) -> None:
         state.users.replace_all(settings.users)
     for quota in settings.quotas:
         state.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
+    for bucket in settings.rule_set.lifecycles if state.cluster_version >= VERSION_4 else ():
+        state.kept.rules.lifecycles.pop(bucket, None)  # Loading would add to rules that were set before the restore.
+        state.restored_us[bucket] = state.date_us
     state.load_rules(settings.rule_set)
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None

@@ -54,6 +54,8 @@ class State:
     buckets: BucketTable = attrs.field(factory=BucketTable, init=False, repr=False)
     locks: LockTable = attrs.field(factory=LockTable, init=False, repr=False)
     purges: Purges = attrs.field(factory=Purges, init=False, repr=False)
+    restored_us: dict[Name, int] = attrs.field(factory=dict, init=False, repr=False)
+    """The date of the restore, for each bucket that had lifecycle rules in the backup. Their days count from then."""
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""
     cluster_version: int = attrs.field(default=1, init=False)
@@ -73,11 +75,13 @@ class State:
 
     def rule_set(self) -> RuleSet:
         """Return all rules and the settings of all buckets, in an order that is the same on all servers."""
-        return attrs.evolve(self.kept.rules.rule_set(), buckets=dict(sorted(self.buckets.by_prefix.items())))
+        buckets, restored_us = dict(sorted(self.buckets.by_prefix.items())), dict(sorted(self.restored_us.items()))
+        return attrs.evolve(self.kept.rules.rule_set(), buckets=buckets, restored_us=restored_us)
 
     def load_rules(self, rule_set: RuleSet) -> None:
         """Add the rules and settings of a snapshot or a backup."""
         self.kept.rules.load(rule_set)
+        self.restored_us |= rule_set.restored_us
         for bucket, settings in rule_set.buckets.items():
             self.buckets.put(bucket, settings)
 

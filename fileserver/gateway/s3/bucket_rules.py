@@ -28,6 +28,8 @@ class BucketRules:
     def __init__(self, rule_set: RuleSet) -> None:
         self.by_prefix: Final = {rule.prefix: rule for rule in rule_set.rules}
         self.lifecycle: Final = [rule for rules in rule_set.lifecycles.values() for rule in rules]
+        self.restored_us: Final = max(rule_set.restored_us.values(), default=0)
+        """The days of the lifecycle rules begin no earlier than this."""
         self._lengths: Final = sorted({*map(len, self.by_prefix)}, reverse=True)
 
     def __len__(self) -> int:

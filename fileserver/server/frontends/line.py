@@ -7,8 +7,10 @@ from contextlib import closing
 from itertools import islice
 from typing import Final, cast
 
+import attrs
+
 from fileserver.model.admin import AdminRequest, Stop
-from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, StreamItem, Watching
+from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, RulePage, StreamItem, Watching
 from fileserver.model.commands import Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import IMPORTING, NOT_FOUND, Error, WatchTooSlow, invalid
@@ -399,6 +401,10 @@ class LineConversation(Conversation[Request]):
             yield from encode_stream(query, map(self._inspect_item, items))
 
     def _inspect_item(self, item: StreamItem | Error | None) -> StreamItem | Error | None:
+        if type(item) is RulePage and self.is_relayed:  # S3 announces expiries. Released clients refuse unknown lines.
+            dates = self._service.store.restored_us
+            restored_us = {bucket: dates[bucket] for bucket in item.rule_set.lifecycles if bucket in dates}
+            return RulePage(attrs.evolve(item.rule_set, restored_us=restored_us))
         if isinstance(item, Error) and item not in (IMPORTING, NOT_FOUND):  # As for a read, these are answers.
             self._note_failure(item, 1)
         return item

@@ -204,7 +204,8 @@ class Streams:
         store, clock_us = self._store, self._backend.clock_us()
         settings = ClusterSettings.of(store.users.by_name if query.with_settings else {}, store.quotas)
         if query.with_kept:
-            settings = attrs.evolve(settings, rule_set=store.rule_set(), rows=store.kept.rows)
+            rule_set = attrs.evolve(store.rule_set(), restored_us={})
+            settings = attrs.evolve(settings, rule_set=rule_set, rows=store.kept.rows)
         # Until all servers are upgraded, the previous release has to be able to restore a backup.
         has_origins = query.with_origins and store.cluster_version >= VERSION_4
         index = store.kept.index if query.with_kept else RowIndex()

@@ -19,6 +19,7 @@ from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import name_of, path_of, path_ranges, stem_of
+from fileserver.model.s3.buckets import bucket_of
 from fileserver.store.kept.row import KEPT, MARKER, Row
 from fileserver.store.kept.row_index import RowIndex
 from fileserver.store.state import State
@@ -40,8 +41,9 @@ class Due:
     date_us: int
 
     def has_expired(self, name: Name, file: File) -> bool:
-        """Return whether a lifecycle rule deletes a current file. A rename starts its days anew."""
+        """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
         created_us = max(file.modified_us or self._state.first_date_us, renamed_us_of(file.attributes))
+        created_us = max(created_us, self._restored_us(name))
         expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), _key_of(name), file.size, created_us)
         return expiry is not None and expiry[0] <= self.date_us
 
@@ -63,12 +65,18 @@ class Due:
         """Return whether a lifecycle rule removes a row."""
         key, size = _key_of(row.name), row.size if row.flags & KEPT else None
         rules = [rule for rule in self._state.kept.rules.lifecycle_of(row.name) if rule.covers(key, size)]
+        restored_us = self._restored_us(row.name)
         if row.until:
+            rules = [it for it in rules if not restored_us or restored_us + it.noncurrent_days * DAY_US <= self.date_us]
             old = [rule.newer_versions for rule in rules if self._is_older(row, rule.noncurrent_days * DAY_US)]
             return bool(old) and (not min(old) or self._newer(row) >= min(old))
         return bool(is_first and row.flags & MARKER) and any(
-            rule.expires_markers or (rule.days and rule.expiry_us(row.since_us) <= self.date_us) for rule in rules
+            rule.expires_markers or (rule.days and rule.expiry_us(max(row.since_us, restored_us)) <= self.date_us)
+            for rule in rules
         )
+
+    def _restored_us(self, name: Name) -> int:
+        return self._state.restored_us.get(bucket_of(name), 0)
 
     def _is_older(self, row: Row, age_us: int) -> bool:
         return 0 < age_us <= self.clock_us - row.until_clock_us

@@ -189,6 +189,8 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
     interrupted, run it again. If the cluster lacks any file or kept version of the backup in the end, the exit status
     is 5.
 
+    The days of lifecycle rules start again, and lifecycle rules whose date has passed are disabled.
+
     If the backup has users, they replace those of the new cluster and sign in with their old tokens.
 
     FILE can be a pipe, or - for standard input. A copy is kept in TMPDIR meanwhile, so that nothing is changed unless
@@ -224,6 +226,9 @@ def _report(restored: Backup, done: str, *, as_json: bool) -> None:
     """Say what was checked or restored, and fail if the cluster lacks some of it."""
     for lost in (*restored.lost, *restored.lost_versions):
         warn(f"{_path(lost)}: not in this backup, because its content was lost when the backup was made")
+    for bucket, rule in restored.disabled_rules:
+        why = "its date has passed, so it would delete the restored files"
+        warn(f"{_path(bucket)}: the lifecycle rule {rule!r} is now disabled: {why}")
     if restored.missing_files or restored.missing_versions:
         what = f"{_count(restored.missing_files, 'file')} and {_count(restored.missing_versions, 'kept version')}"
         advice = "keep the backup, and restore it into a new cluster whose servers all run this release"

@@ -167,7 +167,8 @@ async def version_headers(call: S3Call, version: Version) -> dict[str, str]:
     """Return the id of a version of the target, and its expiry if it is current."""
     target, file = call.target, version.file
     headers, created_us = await id_headers(call, target, version, ID_HEADER), max(file.modified_us, version.renamed_us)
-    expiry = first_expiry((await call.rules(target)).lifecycle, target.key.encode(), file.size, created_us)
+    rules = await call.rules(target)
+    expiry = first_expiry(rules.lifecycle, target.key.encode(), file.size, max(created_us, rules.restored_us))
     if version.is_latest and expiry is not None and expiry[0] < _YEAR_10000_US:
         date = http_date(expiry[0] // MICROSECONDS)
         headers["x-amz-expiration"] = f'expiry-date="{date}", rule-id="{quote(expiry[1])}"'
