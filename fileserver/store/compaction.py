@@ -64,9 +64,10 @@ def window_with(layout: Layout, blobs: Set[BlobId]) -> int | None:
     """Return where the first window with a part of any of these blobs begins; None if there is none."""
     if blobs.isdisjoint(layout.partly_used):
         return None
-    placed = layout.placed(0, len(layout.pieces))
-    start = min(at for at, piece in placed if not isinstance(piece, bytes) and piece.blob.id in blobs)
-    return start - start % WINDOW_BYTES
+    placed = [(at, it) for at, it in layout.placed(0, len(layout.pieces)) if not isinstance(it, bytes)]
+    # A blob that the file also has as a whole hides nothing. The zeros of a sparse file are like that.
+    wanted = blobs - {extent.blob.id for _, extent in placed if len(extent) == extent.blob.id.size}
+    return next((at - at % WINDOW_BYTES for at, extent in placed if extent.blob.id in wanted), None)
 
 
 def describe(layout: Layout, start: int) -> bytes:
