@@ -34,10 +34,14 @@ from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.blobs import BLOCK_BYTES
+from fileserver.server.resources import compactor
 from fileserver.server.service import staging
-from fileserver.store import changes, compaction, staging_table
-from fileserver.store.kept import rule_table
+from fileserver.store import changes, compaction, purges, staging_table
+from fileserver.store.kept import rule_table, version_table
 from raftnode.node import entry_gate
+
+WINDOW_BYTES = 150_000
+"""What compaction rewrites at once: enough for a blob, and less than most large files."""
 
 
 class Simulation:
@@ -116,6 +120,10 @@ class Simulation:
         with (
             patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS),
             patch.object(compaction, "MEMORY_BYTES_MAX", 4000),  # A patch or two make a file due.
+            patch.multiple(compaction, WASTE_BYTES_MIN=1000, WINDOW_BYTES=WINDOW_BYTES),
+            patch.object(compactor, "WINDOW_BYTES", WINDOW_BYTES),
+            patch.object(version_table, "RECORDS_MAX", 3),
+            patch.object(purges, "STEP_COST", 100),
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
             # The model knows all gaps exactly.
             patch.multiple(rule_table, GAPS_MAX=1 << 30, NAMES_WITH_GAPS_MAX=1 << 30),

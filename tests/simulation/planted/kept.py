@@ -15,6 +15,7 @@ from fileserver.store.kept.past import Past
 from fileserver.store.kept.row import Row
 from fileserver.store.kept.rule_table import RuleTable
 from fileserver.store.kept.version_table import Change, VersionTable
+from fileserver.store.purges import Purges
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _KEEPING = "keepers=2 users=0 watchers=0 clients=2 think-us=200000 expires=0.3 pipelined=0.3 transactions=0.3"
@@ -90,6 +91,16 @@ class KeptVersionRemovedEarly(BuggyServer):
             return exceeds_limits(due, row._replace(until_clock_us=row.until_clock_us - 1_000_000), is_first=is_first)
 
         return patch.object(Due, "exceeds_limits", early)
+
+
+class PurgeLeavesTheHistory(BuggyServer):
+    """A purged password can still be read, because no rule had kept that version."""
+
+    conditions = f"{_CALM} past=0.5"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Remove only kept versions."""
+        return patch.object(Purges, "add", lambda _purges, _purged: None)
 
 
 class DueVersionsStay(BuggyServer):

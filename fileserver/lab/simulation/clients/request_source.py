@@ -1,4 +1,4 @@
-"""Draws what a simulated client asks for. The content of every change is unique."""
+"""Draws what a simulated client asks for. The content of every request is unique as a whole."""
 
 from __future__ import annotations
 
@@ -46,6 +46,8 @@ ENDINGS = (b"/", b"/a", b"/a/a", b"/a!", b"/a%", b"/a%20b", b"/a%2520b", b"/a%20
 """What follows it in a name. Their order differs from that of their paths."""
 LONG_ENDING = b"/" + b"%20" * 20 + b"x" * 994
 """Its path is so close to the limit that renaming its folder can fail."""
+REPEATED = (b"", b"header", b"header", b"\0" * 8)
+"""Content that files get again and again, within transactions."""
 ATTRIBUTES = (("checksum-md5", "0"), ("content-type", 'text/plain; "\xe9"'), ("mtime", "1.5"))
 
 
@@ -116,6 +118,8 @@ class RequestSource:
         if rng.random() < load.transactions:  # The write makes its content unique.
             kinds = rng.choices((Write, Cas, Append, Delete), (5, 2, 2, 1), k=rng.randint(1, 3))
             first, *others = (self._change(kind, self._any_name()) for kind in (Write, *kinds))
+            if rng.random() < 0.2:
+                others.append(Write(self._any_name(), rng.choice(REPEATED)))
             others_or_folders = [self._folder_command() if self._uses_folders() else each for each in others]
             checks = [CheckPrefix(self._any_prefix(), rng.random() < 0.6)] if self._uses_folders() else []
             return first, *others_or_folders, *checks, *(self._by_identity() if self._uses_folders() else ())
@@ -156,6 +160,8 @@ class RequestSource:
         patches[-1] = replace(patches[-1], attributes=self._any_attributes())
         if rng.random() < 0.5:
             return patches[-1]
+        if rng.random() < 0.2:  # The program begins its file anew, while a compaction may be on its way.
+            return Write(name, rng.choice(REPEATED)), Truncate(name, size, 0), *patches
         others = [Truncate(name, any_offset(), 0), self._change(rng.choice((Write, Append)), name)]
         commands = [*patches, *(each for each in others if rng.random() < 0.3)]
         return tuple(rng.sample(commands, len(commands)))
