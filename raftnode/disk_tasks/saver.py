@@ -25,7 +25,7 @@ import attrs
 
 from raftnode.attachments import Attachments
 from raftnode.histogram import Histogram
-from raftnode.runtime import Runtime
+from raftnode.runtime import Runtime, Signal
 from raftnode.storage.storage import DiskFull, SnapshotReceiver, Storage
 from statemachine.interface.events import EntriesRun, HardState
 from statemachine.interface.messages import InstallSnapshot
@@ -108,6 +108,8 @@ class Saver:
         """When the present save in a thread began."""
         self._work = self._runtime.signal()
         self._is_upgrade_due = False
+        self._retiring: Signal | None = None
+        self._has_retired = False
         self._receiver: SnapshotReceiver | None = None
         self._receiving_index = 0
         self._overtaken_index = 0
@@ -150,6 +152,13 @@ class Saver:
             self._is_upgrade_due = True
             self._work.set()
 
+    async def retire_log(self) -> bool:
+        """Call `Storage.retire_log` between two saves, and return its result."""
+        self._retiring = done = self._retiring or self._runtime.signal()
+        self._work.set()
+        await done.wait()
+        return self._has_retired
+
     def take_receiver(self) -> tuple[SnapshotReceiver | None, int]:
         """Hand over a completely received snapshot (None if there was no room for it), and its last index."""
         receiver, self._receiver = self._receiver, None
@@ -168,7 +177,7 @@ class Saver:
             self._work = self._runtime.signal()
             if self._receiver is not None and self._receiving_index <= self._overtaken_index:
                 await self._runtime.run_blocking(self._abort_receiving)
-            while self._queue or self._is_upgrade_due:
+            while self._queue or self._is_upgrade_due or self._retiring is not None:
                 if self.attachments is not None:
                     await self.attachments.throttle()
                 group, self._queue = self._queue, []
@@ -177,6 +186,10 @@ class Saver:
                     if self._is_upgrade_due:
                         self._is_upgrade_due = False
                         await self._runtime.run_blocking(self._storage.upgrade_log)
+                    if (done := self._retiring) is not None:
+                        self._retiring = None
+                        self._has_retired = await self._runtime.run_blocking(self._storage.retire_log)
+                        done.set()
                     await self._save_in_thread(group)
                 finally:
                     self._busy = False

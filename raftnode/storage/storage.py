@@ -223,6 +223,23 @@ class Storage:
         """
         self._log.change_format(UPGRADED_FORMAT)
 
+    def retire_log(self) -> bool:
+        """Continue the log in a new file, so that `compact` can leave no trace of the entries so far.
+
+        Call this from the thread that saves. Return False if the disk is full. Raises DiskFailed.
+        """
+        return self._log.retire()
+
+    def has_erased(self, index: int) -> bool:
+        """Return whether the retired log and all snapshots before an entry are gone for good. Raises DiskFailed."""
+        if self._log.has_retired or self._snapshots.remove_old() < index:
+            return False
+        try:
+            self.filesystem.flush_directory(self.directory)
+        except OSError as error:
+            raise self.health.failed("flushing", self.directory, error) from error
+        return True
+
     def read_entries(self, first_index: int, last_index: int) -> tuple[bytes, ...]:
         """Read saved entries from ``first_index`` on: at least one, and at most up to ``last_index``.
 

@@ -53,6 +53,23 @@ def compacted(disk: SimulatedDisk) -> Storage:
     return storage
 
 
+@pytest.mark.parametrize("last_index", range(31, 37))
+def test_nothing_of_a_retired_log_is_recycled(last_index: int) -> None:
+    disk = SimulatedDisk()
+    storage = compacted(disk)
+    fill(storage, 31, last_index)
+    storage.prepare_next()
+    assert storage.retire_log()
+    fill(storage, last_index + 1, 40, b"y")
+    for index in (39, 40):
+        assert not storage.has_erased(last_index)
+        take_snapshot(storage, index, 1)
+        storage.compact(last_index + 1)
+    assert storage.has_erased(last_index)
+    assert not any(b"x" * 20 in bytes(disk.content(DIRECTORY / name)) for name in disk.list_directory(DIRECTORY))
+    assert storage.read_entries(40, 40) == (b"y" * 200,)
+
+
 def active_header_is_reused(disk: SimulatedDisk) -> bool:
     content = bytes(disk.content(DIRECTORY / log_names(disk)[-1]))
     return decode_header(content[:HEADER_BYTES]).is_reused
