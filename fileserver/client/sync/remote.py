@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import stat
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from typing import NamedTuple
 
@@ -81,6 +81,11 @@ class Remote(Operations):
     async def check_status(self) -> None:
         """Find out what the cluster supports, and how it is."""
         status = await self.status()
+        if status.get("cluster_version", 1) < REAL_FILES_SINCE <= status.get("supported_version", 1):
+            # The server may have lost its disk. Unlike the status, a read waits for one that has caught up.
+            with suppress(DeniedError):
+                await self.session.call(ListFiles(b"", limit=1))
+            status = await self.status()
         self.keeps_attributes = status.get("cluster_version", 1) >= REAL_FILES_SINCE
         self.has_damage |= bool(status.get("content", {}).get("damaged_files"))
 
