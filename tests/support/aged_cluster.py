@@ -1,8 +1,10 @@
 """A cluster with a past, for whatever may work only on a new one. The fixture ``aged`` builds it once for each file.
 
-It begins with the data of the first release. The previous release then adds TLS, users and kept versions, and replaces
-server 1 by server 4. After a rolling upgrade, each server has come by its state in another way: see `UPGRADED`,
-`RESTARTED` and `REFILLED`. As on separate machines, a program can read the files of only one server.
+It begins with the data of the first release. The previous release then adds users and kept versions, and replaces
+server 1 by server 4. The running cluster is upgraded and switched to TLS. In the end, each server has come by its
+state in another way: see `UPGRADED`, `RESTARTED` and `REFILLED`.
+
+As on separate machines, a program can read the files of only one server.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import shutil
 import ssl
 import subprocess
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from fileserver.client import Client, TlsFiles
 from fileserver.config import local_cluster
@@ -57,8 +59,6 @@ class AgedCluster(Cluster):
     async def age(self, previous_release: Path) -> None:
         """Go through the cluster's past, and leave its servers running."""
         unpack(_FIRST_RELEASE, self.directory)
-        self.make_certificates()
-        self.tls = ssl.create_default_context(cafile=self.certificates / "ca.pem")
         self.configure(1, 2, 3)
         self.checkout = previous_release
         await self.start()
@@ -77,9 +77,13 @@ class AgedCluster(Cluster):
         await self.shorten_logs()
 
         self.checkout = ROOT
-        for server in SERVERS.values():
-            await self.stop(server)
-            await self.start(server)
+        self.make_certificates(self.certificates)
+        for allow_plain in (True, False):
+            self.configure(1, 2, 3, allow_plain=allow_plain)
+            for server in SERVERS.values():
+                await self.stop(server)
+                await self.start(server)
+            self.tls = ssl.create_default_context(cafile=self.certificates / "ca.pem")
         await self._reach_version(SUPPORTED_VERSION)
         await self.shorten_logs()
         self.kill(RESTARTED)
@@ -93,21 +97,23 @@ class AgedCluster(Cluster):
 
         await eventually(f"the cluster version is {version}", has_risen)
 
-    def make_certificates(self) -> None:
-        """Make or replace the certificates for all ids that have ports."""
-        make_certificates(self.certificates, local_cluster(nodes=ports.WIDTH - 1, host="127.0.0.1", port=self.port(1)))
+    def make_certificates(self, directory: Path) -> None:
+        """Make an authority, and certificates for all ids that have ports."""
+        make_certificates(directory, local_cluster(nodes=ports.WIDTH - 1, host="127.0.0.1", port=self.port(1)))
 
-    def configure(self, *servers: int, **settings: Any) -> None:
+    def configure(self, *servers: int, allow_plain: bool = False) -> None:
         """Write a ``cluster.json`` that lists these servers."""
         tls = {"cert": "server-{id}.pem", "key": "server-{id}.key", "ca": "ca.pem"}
         document = configuration(self.port(1), max(servers), snapshot_log_bytes=1 << 20, history_bytes=200_000)
         document |= {
             "servers": [each for each in document["servers"] if each["id"] in servers],
-            "tls": {key: str(self.certificates / name) for key, name in tls.items()},
             "allow_stop": True,
             "new_cluster": False,
         }
-        self.config_file.write_text(json.dumps(document | settings))
+        if self.certificates.exists():
+            files = {key: str(self.certificates / name) for key, name in tls.items()}
+            document["tls"] = files | {"allow_plain": allow_plain}
+        self.config_file.write_text(json.dumps(document))
 
     async def shorten_logs(self) -> None:
         """Write until snapshots have replaced all present entries on all running servers."""
@@ -153,7 +159,7 @@ class AgedCluster(Cluster):
 
     def client(self, server: int) -> Client:
         """Return a client of ``root`` that asks this server first."""
-        tls = TlsFiles(ca=self.certificates / "ca.pem")
+        tls = self.tls and TlsFiles(ca=self.certificates / "ca.pem")
         return Client(self.address(server), timeout_seconds=READY_SECONDS, tls=tls, auth=("root", self.token))
 
     def run(self, server: int, line: str) -> subprocess.CompletedProcess[str]:

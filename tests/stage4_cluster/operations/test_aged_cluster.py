@@ -111,9 +111,13 @@ async def test_backup_restore_and_copy(aged: AgedCluster, server: int, make_clus
     assert aged.fs(server, f"--servers {at_copied} read shop/prices.json").encode() == FILES["shop/prices.json"]
 
 
-async def test_replacing_certificates(aged: AgedCluster) -> None:
-    aged.configure(*MEMBERS)
-    aged.fs(MEMBERS[0], "certificates certificates --config cluster.json --client anna")
+async def test_replacing_the_authority_and_the_certificates(aged: AgedCluster, tmp_path: Path) -> None:
+    aged.make_certificates(tmp_path)
+    aged.fs(MEMBERS[0], f"certificates {tmp_path} --config cluster.json --client anna")
+    trusted, authority = aged.certificates / "ca.pem", (tmp_path / "ca.pem").read_text()
+    trusted.write_text(trusted.read_text() + authority)
+    for file in tmp_path.glob("server-*"):
+        file.replace(aged.certificates / file.name)
 
     async def are_in_use() -> bool:
         return all(
@@ -123,6 +127,8 @@ async def test_replacing_certificates(aged: AgedCluster) -> None:
         )
 
     await eventually("the servers use the new certificates", are_in_use)
+    trusted.write_text(authority)
+    aged.tls = ssl.create_default_context(cafile=trusted)
 
 
 @each_server
