@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -44,8 +45,27 @@ def seconds_in(text: str) -> Fraction | None:
     """Return a duration in seconds; None unless it has units."""
     if not text or re.sub(_TERM, "", text):
         return None
-    terms = (_exactly(number) * _MILLISECONDS[unit.lower()] for number, unit in re.findall(_TERM, text))
-    return sum(terms, _exactly(0)) / 1000
+    terms = [(_exactly(number), _MILLISECONDS[unit.lower()]) for number, unit in re.findall(_TERM, text)]
+    if any(left <= right for (_, left), (_, right) in pairwise(terms)):  # In restic's 1m15d, m is a month.
+        return None
+    return sum((number * unit for number, unit in terms), _exactly(0)) / 1000
+
+
+class Days(click.ParamType[float]):
+    """Days, or a duration with units."""
+
+    name = "days"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Return the days; see click."""
+        if re.fullmatch(f"{_NUMBER} ?m ?", text := str(value)):
+            self.fail(f"{text!r} could be months or minutes: write days, or min for minutes.", param, ctx)
+        if (seconds := seconds_in(text)) is not None:
+            return float(seconds / 86_400)
+        try:
+            return FiniteRange().convert(value, param, ctx)
+        except click.BadParameter:
+            self.fail(f"{text!r} is not a number of days, or a duration such as 12h, 30d or 4w.", param, ctx)
 
 
 class Duration(FiniteRange):

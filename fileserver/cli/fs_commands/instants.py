@@ -6,7 +6,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 import click
@@ -16,54 +16,26 @@ from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.units import seconds_in
 from fileserver.client import Client, FileInfo, Instant, NoSuchFileError, UnknownPastError
 from fileserver.client.arguments import check_when
+from fileserver.client.dates import parse_date
 from fileserver.client.past import skipping_notes
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import Unknown
 
-_DATE: Final = (
-    r"(?P<day>\d{4}-\d\d-\d\d|\d{8})"
-    r"(?:[Tt _](?P<time>\d\d(?::?\d\d(?::?\d\d(?:[.,]\d+)?)?)?) ?(?P<offset>[Zz]|[+-]\d\d(?::?[0-5]\d)?)?)?"
-    r"(?: ?(?P<zone>UTC|GMT|[A-Za-z]+/[\w/+-]+))?"
+_FORMS: Final = (
+    "a version, a date such as '2026-05-04 09:00', 2026-05-04T07:00:00Z or @1777878000, or an age such as 90s, 2h or 7d"
 )
-"""Python alone would take any character after the day for a separator, and so an offset for the time."""
-_FORMS: Final = "a version, a date such as '2026-05-04 09:00' or 2026-05-04T07:00:00Z, or an age such as 90s, 2h or 7d"
+_AGES: Final = {"now": "0s", "yesterday": "1d"}
 
 
 def parse_when(text: str) -> int | datetime:
     """Return a version, or a date with its time zone. Raises ValueError, which explains the problem."""
-    if re.fullmatch("[0-9]{1,19}", text):
+    if re.fullmatch("0|[1-9][0-9]{0,18}", text):  # No version is printed as 0900.
         return int(text)
-    if (seconds := seconds_in(text.removesuffix(" ago"))) is not None:
+    if (seconds := seconds_in(_AGES.get(text.lower(), text.removesuffix(" ago")))) is not None:
         return check_when(timedelta(seconds=min(float(seconds), MAX_EXPTIME_SECONDS)))
-    if (match := re.fullmatch(_DATE, text, re.ASCII)) is None:
+    if text.isdigit() or (date := parse_date(text)) is None:
         raise ValueError(f"{text!r} is not {_FORMS}")
-    time = re.sub(r"(?<=:59):60(?:[.,]\d+)?$", ":59.999999", match["time"] or "00")  # RFC 3339 has leap seconds.
-    try:
-        date = datetime.fromisoformat(f"{match['day']}T{time}{(match['offset'] or '').upper()}")
-        if date.tzinfo is not None:
-            return date
-        zone = _zone(match["zone"])
-        candidates = {datetime.fromtimestamp(date.replace(tzinfo=zone, fold=n).timestamp(), UTC) for n in (0, 1)}
-        readings = [each.astimezone(zone) for each in sorted(candidates)]
-    except (ValueError, OverflowError) as error:
-        raise ValueError(f"{text!r} is not a valid date: {error}") from None
-    if len(readings) > 1:  # Guessing could be wrong by an hour of changes.
-        how = "occurs twice" if readings[0].replace(tzinfo=None) == date else "doesn't exist"
-        choices = " or ".join(f"'{each.isoformat(' ')}'" for each in readings)
-        raise ValueError(f"{text!r} {how}, because the clocks change then: write {choices}")
-    return readings[0]
-
-
-def _zone(name: str | None) -> tzinfo | None:
-    """Return a time zone; None for the local one. Raises ValueError."""
-    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415 - it takes time, and few need it
-
-    if name is None:
-        return None
-    try:
-        return ZoneInfo(name) if "/" in name else UTC
-    except (ZoneInfoNotFoundError, OSError):
-        raise ValueError(f"the time zone {name} is unknown; give an offset such as +02:00") from None
+    return date
 
 
 class _When(click.ParamType[int | datetime]):
@@ -72,9 +44,12 @@ class _When(click.ParamType[int | datetime]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | datetime:
         """Return the version or date; see click."""
         try:
-            return parse_when(value.strip()) if isinstance(value, str) else check_when(value)
+            when = parse_when(value.strip()) if isinstance(value, str) else check_when(value)
         except ValueError as error:
             self.fail(f"{error}.", param, ctx)
+        if isinstance(when, datetime) and timedelta(minutes=1) < when - datetime.now(UTC) < timedelta(days=1):
+            warn(f"warning: {when.isoformat(' ')} is still to come, so it means the present; check the day and zone")
+        return when
 
 
 AT: Final = click.option(

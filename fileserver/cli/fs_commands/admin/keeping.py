@@ -19,6 +19,7 @@ from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, shown, with_slash
+from fileserver.cli.units import Days
 from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
 from fileserver.client.arguments import keep_command
 from fileserver.client.results import ruled
@@ -33,7 +34,9 @@ from fileserver.protocol.details import format_date
 
 @click.command()
 @click.argument("prefix", required=False, shell_complete=complete_name)
-@click.option("--days", type=float, metavar="N", help="Remove a version N days after it was replaced; 0.5 is 12 hours.")
+@click.option(
+    "--days", type=Days(), metavar="N", help="Remove a version N days after it was replaced; 12h or 4w work too."
+)
 @click.option("--versions", type=int, metavar="N", help="Keep at most N earlier versions of each file.")
 @click.option("--off", "is_off", is_flag=True, help="End the rule. What it has kept stays within its limits.")
 @click.option("--leave-out", "is_left_out", is_flag=True, help="Keep nothing new here, in spite of a wider rule.")
