@@ -67,14 +67,40 @@ def test_dates_and_ages():
         "2026-05-04 09:00:00 -0130": "2026-05-04 10:30",
         "2026-05-04 09:00 UTC": "2026-05-04 09:00",
         "2026-10-25 02:30+01:00": "2026-10-25 01:30",
+        **dict.fromkeys(
+            (
+                "2026-5-4 9:00",
+                "2026/05/04 09:00:00",
+                "May 4, 2026 9am",
+                "@1777878000",
+                "2026-05-04 07:00 utc",
+                "Mon, 04 May 2026 07:00:00 GMT",
+                "Mon May  4 09:00:00 CEST 2026",
+                "Mon May  4 07:00:00 AM UTC 2026",
+                "Mon May 4 10:00:00 2026 +0300",
+                "04/May/2026:07:00:00 +0000",
+                "2026-05-04 09:00:00 +0200 CEST",
+            ),
+            "2026-05-04 07:00",
+        ),
+        "2026-05-04 12:30 am": "2026-05-03 22:30",
+        "2026-05-04 12:30 PM": "2026-05-04 10:30",
+        "2026-10-25 02:30 CET": "2026-10-25 01:30",
         "2016-12-31T23:59:60Z": "2016-12-31 23:59:59.999999",
     }.items():
         assert parse_when(text) == datetime.fromisoformat(f"{utc}Z"), text
     assert parse_when("17") == 17
+    assert datetime.now(UTC) <= parse_when("yesterday") + timedelta(days=1) <= datetime.now(UTC)
+    assert f"{parse_when('9:05'):%H:%M}" == f"{parse_when('yesterday 09:05'):%H:%M}" == "09:05"
     assert datetime.now(UTC) <= parse_when("1h30m") + timedelta(minutes=90) <= datetime.now(UTC)
     for text, why in {
         "2026-10-25 02:30": "occurs twice.*02:30:00.02:00.*02:30:00.01:00",
         "2026-03-29 02:30": "doesn't exist",
+        "Tue, 04 May 2026 07:00:00 GMT": "is a Monday",
+        "2026-05-04 13:00 pm": "from 1 to 12",
+        "2026-05-04 09:00 CST": "isn't the local time zone",
+        "2026-05-04 09:00+02:00 UTC": "leave out one",
+        **dict.fromkeys(("2026-05-04_09-10", "0900", "@1777878000000", "1m15d", "9:00 UTC+2"), "is not a version"),
         "2026-02-30": "not a valid date",
         "2026-05-04 09:00 Mars/Olympus": "time zone",
         **dict.fromkeys(("", "-5m", "1M", "1.5", "05/04/2026", "2026-05-04+02:00"), "is not a version"),
@@ -84,7 +110,7 @@ def test_dates_and_ages():
 
 
 def test_rules_are_replaced_listed_and_ended(fs, ok, client):
-    ok("keep rule/ --days 0.5 --versions 2")
+    ok("keep rule/ --days 12h --versions 2")
     for content in "a", "bb", "ccc", "dddd":
         client.write("rule/f", content)
     assert "rule/ for 0.5 days, up to 2 versions of each file; holds 2 versions, 5 bytes" in ok("keep")
@@ -118,7 +144,7 @@ def test_tighter_limits_are_announced(fs, client):
 
 def test_wrong_usage_changes_nothing(fs, client):
     for line in (
-        *(f"keep bad/ --days {days}" for days in ("0", "-1", "nan", "inf", "1e30")),
+        *(f"keep bad/ --days {days}" for days in ("0", "-1", "nan", "inf", "1e30", "6m", "1M", "1_0")),
         *("keep bad/ --versions 0", "keep bad/ --versions -1", "keep bad/ --off --days 1", "keep --days 1"),
         *("purge -r ''", "purge -r bad --version 1", "get bad/ --at 1 --follow", "read bad --at 1 --version 1"),
         *("revert bad", "revert -r bad --version 1", "revert bad --at 1 --version 1", "ls --at soon"),
@@ -305,6 +331,8 @@ def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
     client.write("shop/prices.json", "newer")
     assert "good" in follow(past, good)
     assert Path("yesterday/prices.json").read_text() == "good"
+    follow(rules.replace("--off", "--versions 3"))
+    good = [client.write(name, "good") for name in ("shop/prices.json", *["shop/cache/page"] * 5)][1]
     follow(mistake, good)
     assert contents(client, "shop/") == {"prices.json": b"good"}
 
@@ -325,3 +353,19 @@ def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
             assert contents(root, "shop/") == {"prices.json": b"good"}
         finally:
             root.users.remove_all()
+
+
+def test_versions_says_where_those_before_a_rename_are(fs, client):
+    client.write("unkept/a", "x")
+    client.rename("unkept/a", "unkept/b")
+    assert b"renamed from unkept/a;" in fs("versions", "unkept/b").stderr
+    client.keep("moved/")
+    for name in "a", "b":
+        client.write(f"moved/old/{name}", "x")
+    client.rename_all("moved/old/", "moved/new/")
+    client.append("moved/new/a", "y")
+    client.rename("moved/new/b", "moved/c")
+    client.delete("moved/new/a")  # The history alone can't tell this from the deletion that belongs to the rename.
+    for name, former in {"new/a": "old/a", "new/b": "old/b", "c": "new/b"}.items():
+        assert fs("versions", f"moved/{name}").stderr.decode().endswith(f"versions moved/{former}\n")
+    assert not fs("versions", "moved/old/a").stderr

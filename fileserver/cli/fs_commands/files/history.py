@@ -6,16 +6,20 @@ import sys
 
 import click
 
-from fileserver.cli.common import PlainNumber
+from fileserver.cli.common import PlainNumber, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.files.former_names import former_name, last_rename
 from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, json_date, print_json
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import LoggedChange
-from fileserver.client.results import local_date
+from fileserver.client.results import local_date, versioned
+from fileserver.client.session import run, versions_in
+from fileserver.model.queries import ListVersions
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
@@ -100,11 +104,12 @@ def versions(context: click.Context, name: str, as_json: bool) -> None:
     current, kept, deleted for a deletion, or recent if only the history has the version, which soon drops it.
     """
     with connected(context) as client:
-        found = client.versions(find_name(client, name))
+        found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))
+        former = former_name(client, renamed) if (renamed := last_rename(found)) else None
     is_table = is_terminal(sys.stdout) and not as_json
     if is_table:
         click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)
-    for each in found:
+    for each in map(versioned, found):
         state = "deleted" if each.is_deletion else "kept" if each.is_kept else "current" if each.is_latest else "recent"
         date, author = local_date(each.modified) if each.modified else "-", each.client or _NOBODY
         if as_json:
@@ -115,3 +120,9 @@ def versions(context: click.Context, name: str, as_json: bool) -> None:
             print_line(f"{each.version:>12}  {state:<7}  {each.size_bytes:>13,}  {date:<32}  {author}")
         else:
             print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}")
+    if renamed and former:
+        text = shown(former.decode(), sys.stderr)
+        command = command_line(context, "versions", text)
+        warn(f"version {renamed.id} was renamed from {text}; for its earlier versions, run {command}")
+    elif renamed:
+        warn(f"version {renamed.id} was renamed; any earlier versions are under its old name, which ls --at shows")

@@ -1,0 +1,60 @@
+"""Finds the name that a file had before a rename, since its earlier versions stay under that name.
+
+The store doesn't record the name. But a rule keeps a version with the same identity there, and the history has the
+deletions of a rename directly after its writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import dropwhile, takewhile
+from os.path import basename
+from typing import Final
+
+from fileserver.client import Client, ClientError
+from fileserver.client.session import run, versions_in
+from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from fileserver.model.files import identity_of
+from fileserver.model.keeping.kept import Version
+from fileserver.model.queries import ListAllVersions
+
+_SEARCHED_MAX: Final = 5000
+"""How many kept versions one search looks at."""
+
+
+def last_rename(versions: Sequence[Version]) -> Version | None:
+    """Return the version that the last rename made, from a list with the newest first."""
+    renamed = [each for each in versions if each.renamed_us and each.id == each.file.version]
+    # Edits keep the date of the rename.
+    return next((each for each in reversed(renamed) if each.renamed_us == renamed[0].renamed_us), None)
+
+
+def former_name(client: Client, renamed: Version) -> bytes | None:
+    """Return the name from which a version was renamed; None if that isn't certain."""
+    with suppress(ClientError):
+        return _among_kept(client, renamed) or _in_history(client, renamed)
+    return None
+
+
+def _among_kept(client: Client, renamed: Version) -> bytes | None:
+    """Search the file's folder, and then ever wider folders."""
+    folder, wanted = renamed.name, (identity_of(renamed.file), renamed.renamed_us)
+    while folder:
+        folder = folder[: folder.rfind(b"/", 0, -1) + 1]
+        listed = versions_in(run(client.session.call(ListAllVersions(_SEARCHED_MAX, prefix=folder))))
+        for each in listed:
+            if each.id < renamed.id and (identity_of(each.file), each.replaced_us) == wanted:
+                return each.name
+        if len(listed) == _SEARCHED_MAX:
+            break
+    return None
+
+
+def _in_history(client: Client, renamed: Version) -> bytes | None:
+    changes = client.log(since=renamed.id, until=renamed.id + BY_PREFIX_FILES_MAX)
+    following = dropwhile(lambda each: each.what == "write", changes)
+    deletions = [*takewhile(lambda each: each.what == "delete", following)]
+    if [each.version for each in deletions] != [renamed.id + 1]:  # A whole folder may have been renamed.
+        deletions = [each for each in deletions if basename(each.name) == basename(renamed.name)]
+    return deletions[0].name if len(deletions) == 1 else None
