@@ -20,6 +20,8 @@ class Options(NamedTuple):
     is_read_only: bool = False
     at: int | datetime | None = None
     """The instant of the past to show, which implies `is_read_only`."""
+    skips_unknown: bool = False
+    """Whether files that aren't known at that instant are left out."""
     uid: int = 0
     """With `gid`, the owner of files that have none."""
     gid: int = 0

@@ -26,7 +26,7 @@ from fileserver.model.answers import Details, Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
-from fileserver.model.keeping.kept import At
+from fileserver.model.keeping.kept import At, Partly
 from fileserver.model.queries import FindFile, Info, ListFiles, ReadRange
 from fileserver.protocol.requests import Request
 
@@ -87,6 +87,8 @@ class Remote:
         self.driver: Final = session.driver
         self.at: At | None = None
         """The instant that queries are about; None for the present."""
+        self.skips_unknown = False
+        """Whether files that aren't known at that instant count as missing."""
         self._report: Final = report
         self._timeout: tuple[float, str] = -math.inf, ""
         """When the last timeout ended, and its explanation."""
@@ -127,6 +129,10 @@ class Remote:
             return expect(Details, await self.call(Info(name, version=self.at))).file
         except NoSuchFileError:
             return None
+        except RequestError as error:
+            if self.skips_unknown and isinstance(error.__cause__, GoneError):
+                return None
+            raise
 
     async def describe_all(self, names: Sequence[Name]) -> dict[Name, File | None]:
         """Ask `describe` about several files at once. Those for which it fails are left out."""
@@ -151,7 +157,8 @@ class Remote:
         self, prefix: Name, limit: int, *, start: Name = b"", with_folders: bool = False
     ) -> list[tuple[Name, File]]:
         """Return the first files with a prefix, from the name ``start`` on."""
-        query = ListFiles(prefix, start, limit, True, with_folders, None if self.at is None else self.at.version)
+        at = None if self.at is None else Partly(self.at.version) if self.skips_unknown else self.at.version
+        query = ListFiles(prefix, start, limit, True, with_folders, at)
         return files_in(await self.call(query))
 
     async def read(self, name: Name, offset: int, size: int, version: int | None = None) -> tuple[File, bytes] | None:

@@ -139,3 +139,19 @@ def test_reverts_a_folder_to_an_earlier_state_and_undoes_that(server: testing.Cl
     expect(names(page, "Files")).to_have_text(["images/", "prices"])
     button(page, "Undo").click()
     expect(names(page, "Files")).to_have_text(["ransom"])
+
+
+def test_reverts_the_known_part_of_a_folder(server: testing.Cluster, page: Page) -> None:
+    http(server, "PUT", "/rules?prefix=part/&versions=1")
+    for name in ("busy", "quiet"):
+        http(server, "PUT", f"/files/part/{name}", b"good")
+    good = json.loads(http(server, "GET", "/versions/part/quiet"))["versions"][0]["version"]
+    for name in ("busy", "busy", "quiet"):
+        http(server, "PUT", f"/files/part/{name}", b"bad")
+    page.goto(f"{server.url()}/#/past/part/?{good}")
+    expect(names(page, "Earlier files")).to_have_text(["quiet"])
+    button(page, "Revert the folder to this").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Not known at that time: part/busy.")
+    button(page.get_by_role("dialog"), "Revert").click()
+    expect(names(page, "Files")).to_have_text(["busy", "quiet"])
+    assert [http(server, "GET", f"/files/part/{name}") for name in ("busy", "quiet")] == [b"bad", b"good"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import stat
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress, suppress
 from datetime import datetime
 from typing import NamedTuple
 
@@ -148,7 +148,9 @@ class Remote(Operations):
     async def may_read_all(self, folder: bytes) -> bool:
         """Return whether the user may read all of a folder. Otherwise listings silently leave out files."""
         try:
-            await self.find(folder or b"\0")  # The top has no name, so ask for one without a permission of its own.
+            # The top has no name, so ask for one without a permission of its own.
+            with suppress(GoneError):
+                await self.find(folder or b"\0")
         except DeniedError:
             return False
         return True

@@ -11,25 +11,40 @@ from typing import Any, Final
 
 import attrs
 
-from fileserver.client.errors import GoneError
+from fileserver.client.dates import parse_date
+from fileserver.client.errors import GoneError, UnknownPastError
 from fileserver.client.session import expect, rule_set_in
 from fileserver.gateway.rest.arguments import number
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.answers import FoundInstant
 from fileserver.model.files import DATE_US_MAX, Name
-from fileserver.model.keeping.kept import Instant, RuleState
+from fileserver.model.keeping.kept import Instant, Partly, RuleState, Unknown
+from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListRules
 from fileserver.protocol.details import format_date
 
-# A plus sign that the client hasn't percent-encoded arrives as a space.
-_match_date: Final = re.compile(rb"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?)(Z|[-+ ]\d\d:\d\d)").fullmatch
+_LOST_PLUS: Final = re.compile(r"(\d:\d\d(?:\.\d+)?) (?=\d\d:\d\d$)")
+"""A plus sign that the client hasn't percent-encoded arrives as a space."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def describe(instant: Instant) -> dict[str, Any]:
     """Return an instant for JSON."""
     return {"version": instant.version, "date": format_date(instant.date_us)}
+
+
+def describe_unknown(unknown: Unknown) -> dict[str, Any]:
+    """Return the key ``unknown`` for JSON, if there are such files."""
+    files, prefixes = ([path_of(name).decode("utf-8", "replace") for name in names] for names in unknown)
+    return {"unknown": {"files": files, "prefixes": prefixes}} if unknown else {}
+
+
+def skips_unknown(given: Mapping[str, bytes]) -> bool:
+    """Return the parameter ``skip_unknown``. Raises Problem."""
+    if "skip_unknown" in given and (given["skip_unknown"] not in (b"true", b"false") or "at" not in given):
+        raise Problem(HTTPStatus.BAD_REQUEST, "skip_unknown must be true or false, and needs the parameter at")
+    return given.get("skip_unknown") == b"true"
 
 
 def headers_for(instant: Instant) -> dict[str, str]:
@@ -41,15 +56,17 @@ def headers_for(instant: Instant) -> dict[str, str]:
 class _Unknown(Problem):
     """The files aren't completely known at the instant that the client wants."""
 
-    def __init__(self, since: Instant, *, has_rule: bool) -> None:
+    def __init__(self, since: Instant, unknown: Unknown, *, has_rule: bool) -> None:
         date = format_date(since.date_us)
         why = f"the state is completely known only from version {since.version} on" + (f" ({date})" if date else "")
         hint = "" if has_rule else ", because no rule keeps the versions of all these files; see /rules"
+        hint += "; skip_unknown=true leaves out the unknown files" if unknown else ""
         super().__init__(HTTPStatus.GONE, why + hint)
         self._since: Final = since
+        self._unknown: Final = unknown
 
     def document(self) -> dict[str, Any]:
-        return {**super().document(), "known_since": describe(self._since)}
+        return {**super().document(), "known_since": describe(self._since), **describe_unknown(self._unknown)}
 
 
 @attrs.frozen(slots=True)
@@ -62,16 +79,26 @@ class Past:
 
     async def instant(self, given: Mapping[str, bytes]) -> Instant:
         """Return the instant that the parameter ``at`` stands for."""
+        return (await self.find(given, partly=False)).instant
+
+    async def find(self, given: Mapping[str, bytes], *, partly: bool) -> FoundInstant:
+        """Like `instant`. With ``partly``, unknown files are in the result instead of causing an error."""
         text = given.get("at", b"")
+        is_date = not re.fullmatch(b"0|[1-9][0-9]*", text)
+        when = _date_us(text) if is_date else number(given, "at") or 0
         async with self.explaining():
-            if text.isdigit():
-                return await self._find(number(given, "at") or 0, is_date=False)
-            return await self._find(_date_us(text), is_date=True)
+            try:
+                return await self._find(when, is_date=is_date)
+            except GoneError as error:
+                found = await self._find(Partly(when), is_date=is_date)
+                if partly:
+                    return found
+                raise await self._explained(error, found.unknown or Unknown()) from None
 
     async def latest(self) -> Instant:
-        """Return the instant of the last change."""
+        """Return the instant of the last change of a folder."""
         async with self.explaining():
-            return await self._find(DATE_US_MAX, is_date=True)
+            return (await self._find(Partly(DATE_US_MAX), is_date=True)).instant
 
     @asynccontextmanager
     async def explaining(self) -> AsyncIterator[None]:
@@ -79,23 +106,26 @@ class Past:
         try:
             yield
         except GoneError as error:
-            since = Instant(error.version, 0)
-            with suppress(GoneError):  # Without a rule only the present is known, and that may have passed.
-                since = await self._find(error.version, is_date=False)
-            rules = rule_set_in(await self._session.call(ListRules(self._name))).rules
-            has_rule = any(self._name.startswith(rule.prefix) and rule.state != RuleState.ENDED for rule in rules)
-            raise _Unknown(since, has_rule=has_rule) from None
+            unknown = error.unknown if isinstance(error, UnknownPastError) else Unknown()
+            raise await self._explained(error, unknown) from None
 
-    async def _find(self, when: int, *, is_date: bool) -> Instant:
+    async def _explained(self, error: GoneError, unknown: Unknown) -> Problem:
+        since = Instant(error.version, 0)
+        with suppress(GoneError):  # Without a rule only the present is known, and that may have passed.
+            since = (await self._find(error.version, is_date=False)).instant
+        rules = rule_set_in(await self._session.call(ListRules(self._name))).rules
+        has_rule = any(self._name.startswith(rule.prefix) and rule.state != RuleState.ENDED for rule in rules)
+        return _Unknown(since, unknown, has_rule=has_rule)
+
+    async def _find(self, when: int | Partly, *, is_date: bool) -> FoundInstant:
         reply = await self._session.call(FindInstant(when, is_date, self._is_prefix, self._name))
-        return expect(FoundInstant, reply[-1] if isinstance(reply, list) else reply).instant
+        return expect(FoundInstant, reply[-1] if isinstance(reply, list) else reply)
 
 
 def _date_us(text: bytes) -> int:
     """Parse a date. It needs a time zone, because the server's may not be the client's."""
-    if match := _match_date(text.upper()):
-        with suppress(ValueError):
-            date = datetime.fromisoformat((match[1] + match[2].replace(b" ", b"+")).decode())
+    with suppress(ValueError):
+        if date := parse_date(_LOST_PLUS.sub(r"\1+", text.decode()), needs_zone=True):
             return max(0, (date - _EPOCH) // timedelta(microseconds=1))
     why = "at must be a version, or a date with a time zone such as 2026-05-04T09:00:00Z"
     raise Problem(HTTPStatus.BAD_REQUEST, f"{why}; it is {text.decode('utf-8', 'replace')!r}")

@@ -119,8 +119,9 @@ class KeptStreams:
         for _, (start, end) in nameless:
             if start[is_date] <= when < end[is_date] and end.version <= last.version:
                 return Gone(end.version)  # A date before the rule must not pass for the state in which the rule began.
-        steps = past.unknown_files(self._prefixes, last.version)
-        while (unknown := next(steps)) is None:
+        unknown = None
+        for result in past.unknown_files(self._prefixes, last.version):
+            unknown = result
             self._charge(2 * _STEPS)
             yield _NO_VERSIONS
         return FoundInstant(last, unknown)

@@ -78,9 +78,8 @@ class Past:
             if not outermost or not prefix.startswith(outermost[-1]):
                 outermost.append(prefix)
         for prefix in outermost:
-            if (left := _SEARCHED_NAMES_MAX - len(names)) > 0:
-                names.update(islice(self._names((prefix,), b""), left))
-                yield None
+            names.update(islice(self._names((prefix,), b""), max(_SEARCHED_NAMES_MAX - len(names), 0)))
+            yield None
         unknown = []
         for count, name in enumerate(sorted(names, key=path_of)):
             if not count % _NAMES_AT_ONCE:

@@ -85,15 +85,27 @@ export class Kept {
     }
   }
 
-  /** Yield the entries that a folder had at a version or date in parts: `{instant, entries}`. @throws {Unknown} */
+  /**
+   * Yield the known entries that a folder had at a version or date in parts: `{instant, entries, unknown}`.
+   *
+   * @throws {Unknown} if none is known
+   */
   async *state(prefix, when, signal = null) {
+    let refusal = null;
     for (let [after, at] = ["", when]; after !== null;) {
-      const target = `files${queryOf({ prefix, delimiter: "/", at, limit: LISTED_AT_ONCE, after: after || null })}`;
+      const page = { prefix, delimiter: "/", at, limit: LISTED_AT_ONCE, after: after || null };
+      const target = `files${queryOf({ ...page, skip_unknown: refusal && true })}`;
       const { ok, body } = await this.#servers.request(target, { as: "json", accept: [410], signal });
-      if (!ok) throw new Unknown(body);
+      if (!ok) {
+        if (refusal || !JSON.parse(body).unknown) throw new Unknown(body);
+        refusal = new Unknown(body);
+        continue;
+      }
+      if (refusal && !after && body.files.length + body.folders.length === 0) throw refusal;
       const files = body.files.filter(({ path, size }) => path !== prefix || size > 0);
       yield {
         instant: { version: body.at.version, atMs: Date.parse(body.at.date) || null },
+        unknown: body.unknown ?? null,
         entries: [
           ...body.folders.map((path) => ({ path, isFolder: true })),
           ...files.map((file) => entryOf(file, file.modified)),
@@ -122,8 +134,9 @@ export class Kept {
   }
 
   /** Make a folder what it was at a version. Return how many files have `changed`, and the version `before`. */
-  async revertFolder(prefix, at) {
-    const { body } = await this.#change("POST", `revert${queryOf({ prefix, at })}`, { as: "json" });
+  async revertFolder(prefix, at, skipsUnknown) {
+    const query = queryOf({ prefix, at, skip_unknown: skipsUnknown || null });
+    const { body } = await this.#change("POST", `revert${query}`, { as: "json" });
     return { changed: body.changed, before: body.before.version };
   }
 

@@ -13,6 +13,16 @@ import { LongList } from "../parts/long_list.js";
 import { Unknown } from "./requests.js";
 import { changeRule, describeRules, loadRules } from "./rule.js";
 
+const NAMED_MAX = 5;
+
+/** Name the files whose state isn't known. */
+function describeUnknown({ files, prefixes }) {
+  const others = prefixes.map((prefix) => `perhaps files in ${shownPath(prefix) || "any folder"}`);
+  const all = [...files.map((path) => shownPath(path)), ...others];
+  const more = all.length > NAMED_MAX ? ` and ${count(all.length - NAMED_MAX)} more` : "";
+  return `Not known at that time: ${all.slice(0, NAMED_MAX).join(", ")}${more}.`;
+}
+
 export class PastView {
   #page;
   #folder = "";
@@ -138,17 +148,18 @@ export class PastView {
     const [folder, entries] = [this.#folder, []];
     const askedMs = /^\d+$/.test(this.#at) ? null : Date.parse(this.#at);
     this.#showTime(askedMs);
-    let instant = null;
+    let [instant, unknown] = [null, null];
     for await (const part of this.#page.kept.state(folder, this.#at, signal)) {
       entries.push(...part.entries);
-      instant = part.instant;
+      ({ instant, unknown } = part);
       setText(this.#summary, `Loading: ${count(entries.length)} so far…`);
     }
     this.#showTime(askedMs ?? instant.atMs);
     this.#showEntries(entries.sort(naturalOrder), "This folder was empty", "Choose another time.");
     const when = `version ${instant.version}${instant.atMs ? ` (${exactTime(instant.atMs)})` : ""}`;
-    setText(this.#summary, `${plural(entries.length, "item")} at ${when}`);
-    this.#offer("Revert the folder to this", () => this.#revert(folder, instant.version, when, rule));
+    const note = unknown ? `. ${describeUnknown(unknown)}` : "";
+    setText(this.#summary, `${plural(entries.length, "item")} at ${when}${note}`);
+    this.#offer("Revert the folder to this", () => this.#revert(folder, instant.version, when, rule, unknown));
   }
 
   #showUnknown(since, rule) {
@@ -162,7 +173,7 @@ export class PastView {
     );
   }
 
-  async #revert(folder, version, when, rule) {
+  async #revert(folder, version, when, rule, unknown) {
     const { kept } = this.#page;
     const hint =
       rule?.state === "keeping"
@@ -172,15 +183,16 @@ export class PastView {
       title: `Revert ${shownPath(folder) || "all files"}?`,
       content: [
         element("p", {}, `All files, also in subfolders, become what they were at ${when}. Newer files are deleted.`),
+        ...(unknown ? [element("p", {}, `${describeUnknown(unknown)} These files stay as they are.`)] : []),
         element("p", { class: "hint" }, hint),
       ],
       buttons: [{ name: "revert", text: "Revert", kind: "danger" }],
     });
     if (!pressed) return;
-    const { changed, before } = await kept.revertFolder(folder, version);
+    const { changed, before } = await kept.revertFolder(folder, version, Boolean(unknown));
     const undo = () =>
       attempt(async () => {
-        await kept.revertFolder(folder, before);
+        await kept.revertFolder(folder, before, Boolean(unknown));
         notify("The revert is undone");
       });
     if (changed === 0) notify("The folder is like that already");

@@ -11,14 +11,14 @@ import attrs
 
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
-from fileserver.gateway.rest.instants import Past, describe
+from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.routes.archives import zip_response
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS
-from fileserver.model.keeping.kept import Instant
+from fileserver.model.keeping.kept import Instant, Partly, Unknown
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
 from fileserver.protocol.details import format_date
@@ -40,13 +40,16 @@ class _Page:
     """None if the list has the files of all folders instead."""
     instant: Instant | None = None
     """None for the present."""
+    unknown: Unknown | None = None
+    """None unless unknown files are skipped."""
     last_name: str | None = None
     has_more: bool = False
 
     def query(self) -> ListFiles:
         """Return the query for the entries. Lists are in order of path, so those with the prefix come first."""
         start = name_of(max(self.prefix.path, self.after))
-        at = None if self.instant is None else self.instant.version
+        version = None if self.instant is None else self.instant.version
+        at = version if version is None or self.unknown is None else Partly(version)
         # `after` itself may be in the list, and one more entry tells whether there is a next page.
         return ListFiles(self.prefix.stem, start, self.limit + 2, True, with_folders=self.folders is not None, at=at)
 
@@ -81,12 +84,17 @@ class _Page:
         """Return what follows the files."""
         folders = {} if self.folders is None else {"folders": self.folders}
         at = {} if self.instant is None else {"at": describe(self.instant)}
-        return {**folders, **at, "next": self.last_name if self.has_more else None}
+        return {
+            **folders,
+            **at,
+            **describe_unknown(self.unknown or Unknown()),
+            "next": self.last_name if self.has_more else None,
+        }
 
 
 async def list_files(request: Request, session: RequestSession) -> Response:
     """List files by path. ``after`` and ``next`` are names, since programs for release 0.2.0 pass those."""
-    given = parameters(request, "prefix", "after", "limit", "delimiter", "format", "at")
+    given = parameters(request, "prefix", "after", "limit", "delimiter", "format", "at", "skip_unknown")
     form, delimiter, limit = given.get("format"), given.get("delimiter"), number(given, "limit")
     if form == b"zip":
         return await zip_response(request, session)
@@ -96,9 +104,11 @@ async def list_files(request: Request, session: RequestSession) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, f"delimiter must be /; it is {delimiter.decode('utf-8', 'replace')!r}")
     after = compared_path(stored_name(given.get("after", b"")))
     page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, [] if delimiter else None)
+    partly = skips_unknown(given)
     if "at" in given:
         past = Past(session, page.prefix.stem)
-        page.instant = await past.instant(given)
+        found = await past.find(given, partly=partly)
+        page.instant, page.unknown = found.instant, (found.unknown or Unknown()) if partly else None
         async with past.explaining():
             download = await session.download(page.query())
     else:

@@ -187,6 +187,12 @@ _PARAMETERS: Final[Json] = {
     ),
     "version": _parameter("query", "version", "Read the file as this change left it.", _WHOLE),
     "at": _parameter("query", "at", "Show the state at this version or date. That needs a rule.", _WHEN),
+    "skip_unknown": _parameter(
+        "query", "skip_unknown", "Leave out files that aren't known at `at`.", {"type": "boolean"}
+    ),
+    "exclude": _parameter(
+        "query", "exclude", "Patterns of `.gitignore` for files to leave alone, one per line.", _TEXT
+    ),
     "reverted_at": _parameter("query", "at", "The version or date to go back to.", _WHEN, required=True),
     "reverted_version": _parameter("query", "version", "A kept version.", _WHOLE, required=True),
     "reverted_prefix": _parameter(
@@ -321,11 +327,17 @@ def _probe(summary: str, content: Json) -> Json:
     return {"get": {"summary": summary, "responses": responses}}
 
 
+_UNKNOWN: Final[Json] = {
+    "type": "object",
+    "description": "the paths of the files that were skipped, and the prefixes that may have more of them",
+    "properties": {key: {"type": "array", "items": _TEXT} for key in ("files", "prefixes")},
+}
 _LIST: Final = _list_of(
     "files",
     "File",
     {"next": {"type": ["string", "null"], "description": "the name of the last entry if there are more"}},
     folders={"type": "array", "items": _TEXT, "description": "their paths, if there is a delimiter"},
+    unknown=_UNKNOWN,
     at={**_INSTANT, "description": "the instant that `at` has chosen; pass its version for further pages"},
 )
 _VERSIONS: Final = _list_of(
@@ -343,6 +355,7 @@ _REVERTED: Final[Json] = {
     "properties": {
         "at": {**_INSTANT, "description": "the instant that was chosen"},
         "before": {**_INSTANT, "description": "revert to this version to undo the revert"},
+        "unknown": _UNKNOWN,
         "changed": {**_WHOLE, "description": "how many files were written or deleted"},
     },
 }
@@ -353,7 +366,7 @@ _PATHS: Final[Json] = {
             "List files by path, or download them",
             {"200": _ok("The files.", {**_LIST, "application/zip": {"schema": {}}})},
             *("404", "410"),
-            parameters=("prefix", "after_name", "limit", "delimiter", "format", "at"),
+            parameters=("prefix", "after_name", "limit", "delimiter", "format", "at", "skip_unknown"),
         ),
         "delete": _operation(
             "Delete all files with a prefix",
@@ -423,10 +436,10 @@ _PATHS: Final[Json] = {
     },
     "/revert": {
         "post": _operation(
-            "Make a folder what it was at an instant, in one transaction",
+            "Make a folder what it was at an instant",
             {"200": _ok("Reverted.", _json(_REVERTED))},
             *("404", "410", "504"),
-            parameters=("reverted_prefix", "reverted_at", "Client-Name"),
+            parameters=("reverted_prefix", "reverted_at", "skip_unknown", "exclude", "Client-Name"),
         ),
     },
     "/revert/{name}": {

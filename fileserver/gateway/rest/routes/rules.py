@@ -44,7 +44,7 @@ def _item(rule: KeepRule, prefix: Prefix) -> dict[str, Any]:
     return {
         "prefix": path_of(rule.prefix).decode(),
         "state": rule.state.name.lower(),
-        "days": rule.age_us / DAY_US or None,
+        "days": rule.days,
         "versions": rule.versions or None,
         "known_since": None if rule.state is RuleState.ENDED else describe(rule.known_since),
         "kept_versions": rule.kept_versions if is_counted else None,

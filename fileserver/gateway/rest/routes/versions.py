@@ -11,9 +11,10 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
-from fileserver.client.errors import NoSuchFileError
+from fileserver.client.errors import ClientError, NoSuchFileError
 from fileserver.client.purging import purge_fully
 from fileserver.client.session import expect, versions_in
+from fileserver.client.sync.revert import revert_all
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import (
     Prefix,
@@ -25,13 +26,13 @@ from fileserver.gateway.rest.arguments import (
     parameters,
     refuse_body,
 )
-from fileserver.gateway.rest.instants import Past, describe
+from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.preconditions import has_conditions, refuse_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
-from fileserver.model.commands import ANY_VERSION, Check, Purge, Revert, RevertAll
+from fileserver.model.commands import ANY_VERSION, Check, Purge, Revert
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Version
 from fileserver.model.names import name_of, path_of, stored_name
@@ -95,17 +96,24 @@ async def revert_file(request: Request, session: RequestSession) -> Response:
 
 
 async def revert_folder(request: Request, session: RequestSession) -> Response:
-    """Make a folder what it was at an instant, in one transaction."""
-    given = parameters(request, "prefix", "at")
+    """Make a folder what it was at an instant, except for excluded or skipped files."""
+    given = parameters(request, "prefix", "at", "skip_unknown", "exclude")
     folder = b"" if given.get("prefix") == b"" else _folder(given)
     refuse_conditions(request.headers)
     refuse_body(request, "a revert takes no content; put prefix and at into the URL")
     session.author = author(request)
     past = Past(session, folder)
-    instant, before = await past.instant(given), await past.latest()
+    skips, exclude = skips_unknown(given), given.get("exclude", b"").decode(errors="replace")
+    instant, before = (await past.find(given, partly=skips or bool(exclude))).instant, await past.latest()
     async with past.explaining():
-        count = expect(int, await session.change(RevertAll(folder, instant.version)))
-    return json_response({"at": describe(instant), "before": describe(before), "changed": count}, "no-store")
+        try:
+            count, unknown = await revert_all(session, folder, instant.version, exclude, skips_unknown=skips)
+        except ClientError:
+            raise
+        except ValueError as error:
+            raise Problem(HTTPStatus.BAD_REQUEST, f"exclude: {error}") from None
+    result = {"at": describe(instant), "before": describe(before), "changed": count}
+    return json_response(result | describe_unknown(unknown), "no-store")
 
 
 async def purge_file(request: Request, session: RequestSession) -> Response:

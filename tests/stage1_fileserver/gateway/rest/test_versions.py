@@ -169,3 +169,24 @@ def test_a_slip_changes_nothing(web: Web, folder: str) -> None:
     assert web("PUT", f"/rules?prefix={folder}", b'{"days": 1}').status == 400
     assert web("GET", f"/revert/{folder}a?version={old}").status == 405
     assert [web("GET", url).json for url in (f"/versions/{folder}a", f"/rules?prefix={folder}")] == before
+
+
+@pytest.mark.parametrize("option", ["skip_unknown", "exclude"])
+def test_unknown_files_are_named_and_can_be_left_alone(web: Web, option: str) -> None:
+    web("PUT", f"/rules?prefix={option}/&versions=1")
+    versions = [put(web, f"{option}/{name}") for name in ("a b", "quiet", "a b", "a b", "new")]
+    query, unknown = f"prefix={option}/&at={versions[1]}", {"files": [f"{option}/a b"], "prefixes": []}
+    for answer in web("GET", f"/files?{query}"), *(web("POST", f"/revert?{query}{it}") for it in ("", "&exclude=x")):
+        assert (answer.status, answer.json["unknown"]) == (410, unknown)
+    listed = web("GET", f"/files?{query}&skip_unknown=true").json
+    assert ([each["version"] for each in listed["files"]], listed["unknown"]) == ([versions[1]], unknown)
+    assert web("POST", f"/revert?{query}&{option}=[").status == 400
+    done = web("POST", f"/revert?{query}&{option}={'a*' if option == 'exclude' else 'true'}").json
+    assert (done["changed"], done.get("unknown")) == (1, None if option == "exclude" else unknown)
+    assert [each["version"] for each in web("GET", f"/files?prefix={option}/").json["files"]] == versions[3:0:-2]
+
+
+def test_at_takes_the_dates_of_http_and_unix(web: Web, folder: str) -> None:
+    put(web, f"{folder}a")
+    for at, status in {"Fri, 01 Jan 2100 07:00:00 GMT": 200, "@4102444800": 200, "0900": 400, "9:00": 400}.items():
+        assert web("GET", f"/files/{folder}a?at={quote(at)}").status == status

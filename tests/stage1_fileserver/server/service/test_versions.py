@@ -8,8 +8,8 @@ from io import BytesIO
 import pytest
 
 from fileserver.model.answers import FoundInstant, RulePage, VersionPage
-from fileserver.model.commands import Delete, Proposal, Purge, SetUser, Write
-from fileserver.model.keeping.kept import Instant, KeepRule, RuleState, VersionKind
+from fileserver.model.commands import Delete, Proposal, Purge, SetRule, SetUser, Write
+from fileserver.model.keeping.kept import Instant, KeepRule, RuleState, Unknown, VersionKind
 from fileserver.model.queries import FindVersion, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.protocol.encoder import encode_request
@@ -168,3 +168,22 @@ def test_a_malformed_version_is_an_error():
     parser.feed(b"VERSION 2\r\n{}\r\n")
     with pytest.raises(MalformedReplyError):
         parser.next_item()
+
+
+def test_a_tilde_accepts_that_only_some_files_are_known(client):
+    def unknown(request: bytes) -> Unknown | None:
+        return items(client, b"instant " + request)[0].unknown
+
+    assert unknown(b"~4 0 1 s/") is None
+    apply(client, Purge(b"s/a", 3), Write(b"other", b""), seconds=30)
+    assert client.asks(b"past 4 9 0 s/ s/\n").startswith(b"ERR_GONE")
+    assert [name for name, _ in items(client, b"past ~4 9 0 s/ s/")[0].files] == [b"s/d/b"]
+    assert unknown(b"~4 0 1 s/") == unknown(b"~%d 1 1 s/" % (DATE_US + 15_000_000)) == Unknown((b"s/a",))
+    assert unknown(b"~4 0") == Unknown((b"other", b"s/a"), (b"",))
+    assert unknown(b"~1 0") == Unknown((b"other", b"s/a", b"s/d/b"), (b"",))
+
+
+def test_a_date_before_the_first_rule_is_not_the_empty_store():
+    client = Client()
+    apply(client, SetRule(b"s/", 1), seconds=0)
+    assert client.asks(b"instant ~5 1 1 s/\n").startswith(b"ERR_GONE")
