@@ -46,7 +46,7 @@ from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of, path_of
-from fileserver.model.queries import GetBucket, ListFiles, ListUploads, ListVersions, MayWrite
+from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, ListUploads, ListVersions, MayWrite
 from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings
 
 REGION: Final = "us-east-1"
@@ -103,12 +103,15 @@ async def _emptied_buckets(call: S3Call, prefix: str, after: str, listed: set[st
 
 
 async def _creation_date_us(call: S3Call, marker: Name) -> int:
-    """Return the date of a bucket's marker, or else that of the first file that the user can see in it."""
+    """Return the date of a bucket's marker, or else that of the first file or version that the user can see in it."""
     with suppress(DeniedError):
         if (file := await call.lookup(marker)) is not None:
             return file.modified_us
     files = await call.files(ListFiles(marker, limit=1, with_details=True))
-    return files[0][1].modified_us if files else time.time_ns() // 1000
+    if files:
+        return files[0][1].modified_us
+    kept = versions_in(await call.sender.session.call(ListAllVersions(LISTED_MAX, prefix=marker, start=marker)))
+    return min((each.file.modified_us for each in kept), default=time.time_ns() // 1000)
 
 
 async def create_bucket(call: S3Call) -> Response:
@@ -145,7 +148,9 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
     new = BucketSettings({name: text for name, text in documents.items() if text})
     for _ in attempts():
         # The settings are read first, so the checksum protects those of a bucket that is being created meanwhile.
-        if not ((old := await call.settings()) or new):
+        old = await call.settings()
+        lifecycle = (await call.rules(call.target)).lifecycle
+        if not (old or lifecycle or new):
             return
         await session.call(MayWrite(marker))
         if await call.files(ListFiles(marker, limit=1)) or await call.outlasts_its_files(call.target):
@@ -153,14 +158,16 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
                 raise _exists_already(call)
             return
         try:
+            if lifecycle:
+                await session.change(SetLifecycle(marker, b""))
             await session.change(SetBucket(marker, old.checksum, new.encoded))
         except VersionError:
             continue
         except BadRequestError as error:
-            if old and isinstance(error, DeniedError):
+            if (old or lifecycle) and isinstance(error, DeniedError):
                 why = "Access Denied: an earlier bucket of this name has left settings. Let an admin create the bucket."
                 raise S3Error("AccessDenied", why) from None
-            if old or stored_tags:  # The ownership changes nobody's permissions, so writers may name it too.
+            if old or lifecycle or stored_tags:  # The ownership changes no permission, so writers may name it too.
                 raise
         return
 

@@ -76,9 +76,10 @@ async def put_lifecycle(call: S3Call) -> Response:
 async def delete_lifecycle(call: S3Call) -> Response:
     """Answer DeleteBucketLifecycle. If there are no rules, it changes nothing and so needs no admin."""
     await call.sender.session.call(MayWrite(call.target.marker))
-    await call.require_bucket(call.target)
-    if (await call.rules(call.target)).lifecycle:
+    if (await call.rules(call.target)).lifecycle:  # Also if the rules have outlasted the bucket's files.
         await call.sender.session.change(SetLifecycle(call.target.marker, b""))
+    else:
+        await call.require_bucket(call.target)
     return Response(204)
 
 
