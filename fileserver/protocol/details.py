@@ -161,6 +161,7 @@ def encode_version(version: Version, clock_us: int) -> bytes:
         "deleted": version.is_deletion,
         "kept": kind in (VersionKind.KEPT, VersionKind.MARKER),
         "latest": version.is_latest,
+        "since": format_date(version.since_us),
         "replaced": format_date(version.replaced_us),
         "null": version.is_null,
         "id": version.id != version.file.version and version.id,
@@ -182,8 +183,8 @@ def parse_version(line: bytes) -> Version:
             return Version(name, VersionKind.FOLDER, file, 0)
         is_latest = bool(values.get("latest"))
         kind = _KINDS[bool(values.get("kept")), bool(values.get("deleted"))]
-        replaced_us, renamed_us = (
-            _microseconds(values[key]) if key in values else 0 for key in ("replaced", "renamed")
+        replaced_us, renamed_us, since_us = (
+            _microseconds(values[key]) if key in values else 0 for key in ("replaced", "renamed", "since")
         )
         return Version(
             name,
@@ -196,6 +197,7 @@ def parse_version(line: bytes) -> Version:
             replaced_us,
             -int(values["age"]) * MICROSECONDS - 1 if "age" in values else 0,
             renamed_us,
+            since_us,
         )
     except _MALFORMED as error:
         raise ValueError(f"not the description of a version: {error}") from error

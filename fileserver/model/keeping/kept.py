@@ -153,6 +153,13 @@ class Version(NamedTuple):
     """For what only the history has: when the change was made; 0 if that isn't known."""
     renamed_us: int = 0
     """When the version got this name or became current again, if that was after it was written."""
+    since_us: int = 0
+    """When the name first had this version, if that was after the content was written."""
+
+    @property
+    def dated_file(self) -> File:
+        """The file with the date of the version instead of that of its content."""
+        return self.file._replace(modified_us=self.since_us) if self.since_us else self.file
 
     @property
     def is_deletion(self) -> bool:

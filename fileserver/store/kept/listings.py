@@ -32,7 +32,8 @@ def _version_of(row: Row, current: File | None = None) -> Version:
         kind, date_us = (VersionKind.KEPT, row.modified_us) if row.flags & KEPT else (VersionKind.MARKER, row.since_us)
         file = File(row.version, 0, row.size, b"", row.attributes, date_us)
     is_null, renamed_us = bool(row.flags & NULL), renamed_us_of(file.attributes)
-    return Version(row.name, kind, file, row.id, row.client, is_null, not row.until, row.until_us, 0, renamed_us)
+    dates = row.until_us, 0, renamed_us, row.since_us if row.since_us > file.modified_us else 0
+    return Version(row.name, kind, file, row.id, row.client, is_null, not row.until, *dates)
 
 
 def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -> Iterator[Version]:

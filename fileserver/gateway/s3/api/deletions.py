@@ -193,7 +193,7 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
     else:
         if deletion.conditions is not None:
             deletion.conditions = await deletion.conditions.for_object(call, name, version.file, version)
-        deletion.check(version.file)
+        deletion.check(version.dated_file)
     with suppress(NoSuchFileError):  # A missing version is no error, but only an admin is told that it is gone.
         await call.sender.session.change(DeleteVersion(name, VERSION_MAX if version is None else version.id))
     if version is not None and version.is_deletion:

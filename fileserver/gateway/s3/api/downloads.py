@@ -78,7 +78,7 @@ async def _get(call: S3Call) -> Response:
     request, target = call.request, call.target
     start, length = _likely_range(call)
     excerpt, version = await _read_beginning(call, start, length)
-    file = excerpt.file if version is None else version.file
+    file = excerpt.file if version is None else versions.file_for(call, version)
     headers = _headers(call, file)
     policy = content_types.policy_for(headers["Content-Type"])
     if version is not None:

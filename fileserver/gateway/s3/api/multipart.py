@@ -153,7 +153,9 @@ async def create_upload(call: S3Call) -> Response:
     if scheme:
         response.headers |= {_ALGORITHM_HEADER: scheme.algorithm.upper(), _TYPE_HEADER: scheme.type}
     with suppress(ClientError):  # The upload has begun, so the request must not fail any more.
-        response.headers |= await versions.abort_headers(call, time.time_ns() // 1000)
+        if (await call.rules(target)).lifecycle:
+            begun = await call.sender.session.ask(ListParts(target.name, upload_id.encode(), 0, 0), PartList)
+            response.headers |= await versions.abort_headers(call, begun.upload.began_us)
     return response
 
 
@@ -220,9 +222,10 @@ async def copy_part(call: S3Call) -> Response:
             place = upload.name, upload.id, part_number
             copy = CopyPart(source.name, file.version, start, length, *place, size_max, attributes)
             await call.sender.session.call(Proposal((copy,)))
+            part = (await find_upload(call, 1, part_number - 1)).parts[part_number]
             response = xml_response(
                 "CopyPartResult",
-                xml.field("LastModified", metadata.xml_date(time.time_ns() // 1000)),
+                xml.field("LastModified", metadata.xml_date(part.modified_us)),
                 xml.field("ETag", f'"{dict(attributes)[ETAG_ATTRIBUTE]}"'),
                 checksum_fields(attributes),
             )

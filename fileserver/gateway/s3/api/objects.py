@@ -157,7 +157,7 @@ async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> t
 async def get_attributes(call: S3Call) -> Response:
     """Answer GetObjectAttributes."""
     version = await versions.require_readable_version(call)
-    file, stored = version.file, metadata.checksums_of(version.file.attributes)
+    file, stored = versions.file_for(call, version), metadata.checksums_of(version.file.attributes)
     # Only this operation gives a checksum of parts without their number.
     checksum = metadata.part_checksum_fields({name: text.partition("-")[0] for name, text in stored.items()})
     checksum += xml.field("ChecksumType", metadata.checksum_type(stored))

@@ -98,7 +98,7 @@ async def _read_page(call: S3Call, listing: Listing, after: str, before: int) ->
 
 
 def _entry(listing: Listing, key: str, version: Version) -> str:
-    file = version.file
+    file = version.dated_file
     return xml.element(
         "DeleteMarker" if version.is_deletion else "Version",
         listing.key_field("Key", key),

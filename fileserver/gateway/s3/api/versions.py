@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from contextlib import suppress
 from typing import Final
 from urllib.parse import quote
@@ -131,7 +132,12 @@ async def require_object(call: S3Call, location: Location, wanted: int | None) -
                 return version.file, version
         return file, None
     version = await require_version(call, location, wanted)
-    return version.file, version
+    return version.dated_file, version
+
+
+def file_for(call: S3Call, version: Version) -> File:
+    """Return a file with the date that ListObjectVersions shows if the request has an id, or else ListObjects."""
+    return version.dated_file if "versionId" in call.query else version.file
 
 
 async def require_readable_version(call: S3Call) -> Version:
@@ -169,7 +175,9 @@ async def version_headers(call: S3Call, version: Version) -> dict[str, str]:
     headers, created_us = await id_headers(call, target, version, ID_HEADER), max(file.modified_us, version.renamed_us)
     rules = await call.rules(target)
     expiry = first_expiry(rules.lifecycle, target.key.encode(), file.size, max(created_us, rules.restored_us))
-    if version.is_latest and expiry is not None and expiry[0] < _YEAR_10000_US:
+    # A file with an expiry of its own may not last until the rule's date. Replies count deadlines from the present.
+    end_us = time.time_ns() // 1000 + file.deadline_us if file.deadline_us else _YEAR_10000_US
+    if version.is_latest and expiry is not None and expiry[0] < min(end_us, _YEAR_10000_US):
         date = http_date(expiry[0] // MICROSECONDS)
         headers["x-amz-expiration"] = f'expiry-date="{date}", rule-id="{quote(expiry[1])}"'
     return headers
