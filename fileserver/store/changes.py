@@ -328,6 +328,8 @@ class Changes:
         if file is not None and file.version == version:
             self.update(name, file.deadline_us, attributes)
         else:
+            if self._state.cluster_version >= VERSION_4:  # Nothing could bring back the old attributes.
+                self._authorize(name, self.rights.admin)
             row = kept.find(name, version)
             assert row is not None, "the handler has checked this"
             kept.put(row._replace(attributes=attributes))

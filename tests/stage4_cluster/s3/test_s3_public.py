@@ -352,6 +352,16 @@ def test_each_version_has_its_own_tags(bucket):
     assert (bucket.tags("a"), len(bucket.list_object_versions(Prefix="a")["Versions"])) == ({"n": "3"}, 2)
 
 
+def test_only_an_admin_changes_the_tags_of_a_kept_version(files, bucket, anna):
+    files.users.change("anna", write=[f"{bucket.name}/"])
+    bucket.keep_versions()
+    writer = Tagged(anna, bucket.name)
+    first, second = (writer.put_object(Key="a", Tagging="n=1")["VersionId"] for _ in range(2))
+    assert error_of(writer.delete_object_tagging, Key="a", VersionId=first) == DENIED
+    writer.tag("a", {"n": "2"}, VersionId=second)
+    assert [bucket.tags("a", VersionId=each) for each in (first, second)] == [{"n": "1"}, {"n": "2"}]
+
+
 def test_buckets_have_tags(s3):
     bucket, tags = Tagged(s3, next(BUCKETS)), tag_set({f"{number:02}": "x" for number in range(51)})
     assert error_of(bucket.create_bucket, CreateBucketConfiguration={"Tags": tags}) == "InvalidTag"
