@@ -23,6 +23,7 @@ from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.status import versions_of
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
+from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.resources.pruner import Pruner
@@ -61,6 +62,7 @@ class AloneBackend:
         self._started_us: Final = self.store.clock_us - now_us()
         self._batches: Final[deque[ChangeBatch]] = deque()
         self._changes = 0
+        self._date: Final = ClusterDate(self.store, lambda: time.time_ns() // 1000, now_us, self.clock_us)
         self._clock_waiters: Final = ClockWaiters()
 
     def turn(self) -> None:
@@ -73,12 +75,12 @@ class AloneBackend:
         while self._batches:
             batch = self._batches.popleft()
             self._changes += 1
-            payload = batch.encode(SUPPORTED_VERSION, time.time_ns() // 1000)
+            payload = batch.encode(SUPPORTED_VERSION, self._date.read_us())
             batch.applied(store.apply(clock_us, self.session, BytesIO(payload)))
         self._clock_waiters.tell(clock_us)
 
     def pruner(self, sleep: Callable[[int], Awaitable[None]]) -> Pruner:
-        """Return the task that removes what is due."""
+        """Return the task that follows the wall clock and removes what is due."""
 
         async def execute(payload: bytes) -> None:
             while not self.store.begin_to_advance(clock_us := self.clock_us()):
@@ -87,7 +89,11 @@ class AloneBackend:
             self._wake()
             await sleep(0)
 
-        return Pruner(self.store, execute, sleep, lambda: True, self.clock_us, lambda: time.time_ns() // 1000)
+        async def pause(pause_us: int) -> None:
+            await sleep(pause_us)
+            self._date.update()
+
+        return Pruner(self.store, execute, pause, lambda: True, self.clock_us, self._date)
 
     def deadline_us(self) -> int:
         """Return when the next file expires."""
@@ -172,6 +178,7 @@ class AloneBackend:
             "max_file_bytes": self._max_file_bytes,
             "s3_url": None,
             "clock": self.clock_us() / MICROSECONDS,
+            **self._date.status(),
             "state_hash": store.state_hash(),
             "memory_full": self.memory.refusal is not None,
             "servers": [server | {"match_index": self._changes, "alive": True}],

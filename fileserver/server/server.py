@@ -129,18 +129,19 @@ async def serve(
         access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
         blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
-        backend = ClusterBackend(config, node, store, blobs, runtime, _date_us)
+        backend = ClusterBackend(config, node, store, blobs, runtime, _wall_us)
         service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop, config=config)
         listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 
         stopped_by_client = trio.Event()
+        memcached = partial(MemcachedConversation, allow_flush=config.allow_flush, now=backend.date.read_seconds)
         clients = ClientLoop(
             service,
             listeners["client"],
             loop,
             _limits(config),
             partial(_stop_for_client, directory, stopped_by_client, stop_requested),
-            {partial(MemcachedConversation, allow_flush=config.allow_flush): listeners["memcached"]},
+            {memcached: listeners["memcached"]},
             {
                 listener.fileno(): tls
                 for port, tls in encryption.ports.items()
@@ -172,11 +173,12 @@ async def serve(
             nursery.start_soon(stop_if_superseded, directory, transport, node, store)
             nursery.start_soon(backend.memory.watch, store, blobs)
             nursery.start_soon(backend.disk.watch, directory)
+            nursery.start_soon(backend.date_exchange.run, _log_event)
             for task in (
                 *blobs.tasks(),
                 backend.watch,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
-                pruner_for(store, node, runtime, backend.clock_us, _date_us).run,
+                pruner_for(store, node, runtime, backend.clock_us, backend.date).run,
                 Compactor(service, runtime.signal, runtime.sleep, lambda: node.raft.is_leader).run,
                 gateway.run,
                 encryption.follow_files,
@@ -326,5 +328,5 @@ def _log_event(event: str, **details: object) -> None:
     (_log.warning if "why" in details else _log.info)(event, extra=details)
 
 
-def _date_us() -> int:
+def _wall_us() -> int:
     return time.time_ns() // 1000

@@ -14,6 +14,7 @@ from fileserver.store.blob_table import Sealer
 from fileserver.store.bucket_table import BucketTable
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.clients import ClientTable
+from fileserver.store.date_table import DateTable
 from fileserver.store.files.file_table import FileTable
 from fileserver.store.files.history import History
 from fileserver.store.imports import Import
@@ -36,11 +37,12 @@ class State:
     clock_us: int = attrs.field(default=0, init=False)
     """The cluster clock when the last batch was applied, in microseconds."""
     date_us: int = attrs.field(default=0, init=False)
-    """The date of the last batch that had one. A server that hasn't applied the upgrade yet proposes without dates."""
+    """The date of the last batch or expiry. Before cluster version 4, that of the last batch that had one."""
     first_date_us: int = attrs.field(default=0, init=False)
     """The first date that a batch had. It stands for the dates of older files."""
     dated_clock_us: int = attrs.field(default=0, init=False)
-    """The clock at `date_us`, from which the date of an expiry follows. Snapshots have it only if there are rules."""
+    """The clock at `date_us`, which dates expiries before cluster version 4. Snapshots have it only with rules."""
+    dates: DateTable = attrs.field(factory=DateTable, init=False, repr=False)
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
     kept: VersionTable = attrs.field(
         default=attrs.Factory(lambda self: VersionTable(self.table.quotas), takes_self=True), init=False, repr=False

@@ -36,7 +36,8 @@ import attrs
 from fileserver.model.commands import Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
-from fileserver.model.files import DATE_US_MAX, File, Name
+from fileserver.model.files import DATE_US_MAX, File, Name, deadline_after
+from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.versions import (
     BLOBS_SINCE,
@@ -45,6 +46,7 @@ from fileserver.model.versions import (
     STAGING_DEADLINES_SINCE,
     SUBSCRIPTIONS_SINCE,
     UNUSED_BYTES_COUNT_SINCE,
+    VERSION_4,
 )
 from fileserver.store.blob_table import Sealer
 from fileserver.store.executor import execute_batch
@@ -54,6 +56,7 @@ from fileserver.store.files.views import StoreView
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.imports import last_skipped_version
+from fileserver.store.kept.due import abort_date_us
 from fileserver.store.kept.version_table import Change
 from fileserver.store.state import State
 
@@ -86,9 +89,11 @@ class Store(State):
         """
         batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
-        if batch.date_us:
+        if self.cluster_version >= VERSION_4:
+            self.date_us = self.dates.date_batch(self.clock_us, batch.date_us, self.date_us)
+        elif batch.date_us:
             self.date_us, self.dated_clock_us = batch.date_us, self.clock_us
-            self.first_date_us = self.first_date_us or batch.date_us
+        self.first_date_us = self.first_date_us or batch.date_us
         results = execute_batch(self, session, batch)
         self.history.trim(self.clock_us)
         if self.purges.pending:
@@ -107,11 +112,17 @@ class Store(State):
                 self._expire(due)
             self._totals_before_expiry = None
             while self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
-                self.change_upload((abandoned, None))
+                self.change_upload((abandoned, self._extended(abandoned)))
             if self.stagings.deadlines:
                 self.stagings.expire(clock_us)
             if self.history.next_trim_us() is not None:
                 self.history.trim(clock_us)
+
+    def _extended(self, upload: MultipartUpload) -> MultipartUpload | None:
+        """Return an idle upload with a new deadline if a lifecycle rule ends it, since S3 has announced that date."""
+        if self.cluster_version < VERSION_4 or abort_date_us(self, upload) is None:
+            return None
+        return upload._replace(deadline_us=deadline_after(ABANDONED_SECONDS, self.clock_us))
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """Prepare for `advance` if many files are due by ``clock_us``: expire some of them, and return False.
@@ -136,6 +147,7 @@ class Store(State):
     def _expire(self, files: int) -> None:
         if self.kept.rules.by_prefix:
             self.kept.record(self._expiries(files))
+        self.date_us = self.dates.date_batch(self.table.deadlines[files - 1][0], 0, self.date_us)
         for name, file in self.table.expire(files):
             self.history.add_replaced(name, file)
             self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
@@ -144,7 +156,10 @@ class Store(State):
 
     def _expiries(self, files: int) -> Iterator[Change]:
         for version, (deadline_us, _, name) in enumerate(self.table.deadlines[:files], self.version + 1):
-            date_us = min(self.date_us + deadline_us - self.dated_clock_us, DATE_US_MAX)
+            if self.dates.date_us:
+                date_us = self.dates.date_batch(deadline_us, 0, self.date_us)
+            else:
+                date_us = min(self.date_us + deadline_us - self.dated_clock_us, DATE_US_MAX)
             change = Change(name, self.table.get(name), None, version, version, date_us, deadline_us)
             yield change._replace(old_unused_bytes=self.table.unused.get(name, 0))
 

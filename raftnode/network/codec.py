@@ -32,6 +32,7 @@ import attrs
 
 from raftnode.attachments import ApplicationMessage
 from raftnode.buffers import Chunk
+from raftnode.network.date_report import DateReport
 from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface import messages
 from statemachine.interface.messages import (
@@ -49,7 +50,7 @@ from statemachine.interface.messages import (
 )
 from statemachine.interface.values import value
 
-PeerMessage: TypeAlias = messages.Message | Proposals | ApplicationMessage
+PeerMessage: TypeAlias = messages.Message | Proposals | ApplicationMessage | DateReport
 """All that servers say to each other."""
 
 PROPOSALS_COUNT_MAX = 4096
@@ -132,6 +133,7 @@ _LAYOUTS: Final = (
     _layout(10, Removed),
     _layout(11, Committed),
     _layout(17, ApplicationMessage),
+    _layout(18, DateReport),
 )
 _PROPOSALS: Final = 16
 _NUMBERS_PER_PROPOSAL: Final = 3

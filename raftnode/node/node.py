@@ -31,6 +31,7 @@ from raftnode.disk_tasks.saver import Saver
 from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, load_at_start
 from raftnode.histogram import Histogram
 from raftnode.network import codec
+from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox, LinkChange
 from raftnode.network.proposals import OPENS_SESSION, Proposals
 from raftnode.node.catching_up import CatchingUp
@@ -69,6 +70,7 @@ APPLY_SLICE_US: Final = 4_000
 """How long entries are applied before the node looks at messages again."""
 APPLY_COUNT: Final = 64
 """How many entries are fetched from the log at once."""
+_FOR_APPLICATION: Final = (ApplicationMessage, DateReport)
 
 
 class Sender(Protocol):
@@ -107,7 +109,7 @@ class Application(Protocol):
 class Node:
     """See the module's docstring. All methods are for the thread that takes the turns."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - many are docstrings
         self,
         options: NodeOptions,
         storage: Storage,
@@ -191,6 +193,8 @@ class Node:
         self._barrier_answered_us = 0
         """The leader's reading of the cluster clock when it answered; 0 if it hasn't."""
         self._watching_flag = 0
+        self.on_connected: Callable[[int], None] = lambda _server_id: None
+        self.on_date_report: Callable[[int, DateReport], None] = lambda _server_id, _report: None
         self._another_leads = runtime.signal()
         self.removed: Final = runtime.signal()
         """Set when this server isn't a member of the cluster any more, so that it should stop."""
@@ -222,8 +226,8 @@ class Node:
         is_paused = self.is_applying_paused and self.replica.applied_index < self.raft.commit_index
         return self.disk_space.is_left_behind or (is_paused and self.disk_space.is_full)
 
-    def send(self, to: int, message: ApplicationMessage, *, is_background: bool = False) -> bool:
-        """Send a message to the attachments of another server; return False if it was dropped."""
+    def send(self, to: int, message: ApplicationMessage | DateReport, *, is_background: bool = False) -> bool:
+        """Send a message to the application of another server; return False if it was dropped."""
         send = self._transport.send_in_background if is_background else self._transport.send
         return send(to, codec.encode(message, self.clock.now_us(), self.disk_space.own_flags()))
 
@@ -390,6 +394,7 @@ class Node:
                     self.removed.set()
             elif arrival is LinkChange.CONNECTED:
                 self.raft.step(PeerConnected(server_id), now_us)
+                self.on_connected(server_id)
                 if server_id == self.raft.leader_id:
                     self._proposer.connected_to_leader()
             else:
@@ -419,8 +424,10 @@ class Node:
         elif isinstance(message, ReadIndexResult):
             self._barrier_answered_us = max(self._barrier_answered_us, envelope.clock_us)
             self.raft.step(Receive(sender, message), now_us)
-        elif isinstance(message, ApplicationMessage):
-            if self._attachments is not None:
+        elif isinstance(message, _FOR_APPLICATION):
+            if isinstance(message, DateReport):
+                self.on_date_report(sender, message)
+            elif self._attachments is not None:
                 self._attachments.receive(sender, message)
         else:
             if (is_watching := envelope.flags & codec.WATCHING_FLAG != 0) != (sender in self.raft.watching):

@@ -20,6 +20,7 @@ from fileserver.lab.torture.network.shapes import Links
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
+from raftnode.network.date_report import DateReport
 from raftnode.network.proposals import Proposals
 from statemachine.interface.messages import (
     AppendEntries,
@@ -388,7 +389,7 @@ def _kind_and_words(data: bytes) -> tuple[str, str]:
     except BadMessage as error:
         return "answers", f"no message: {error}"
     match message:
-        case Committed():
+        case Committed() | DateReport():
             kind = "heartbeats"
         case AppendEntries():
             kind = "entries" if message.entries else "heartbeats"

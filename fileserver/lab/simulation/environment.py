@@ -24,6 +24,7 @@ from fileserver.lab.simulation.checks.mounts import MountChecker
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.network import Deliver, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Clocks, Loop
+from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.blobs import BlobId
@@ -76,6 +77,7 @@ class Environment:
         self.config = config_of(options)
         self.loop = Loop()
         self.clocks = Clocks(self.loop)
+        self.wall_clocks = WallClocks(self.loop, seed, options.servers)
         self.network = network_class(
             self.loop, Random(f"network {seed}"), attrs.evolve(options.link_quality), deliver, watcher
         )

@@ -20,6 +20,7 @@ from fileserver.server.blobs.messages import BlobList, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
+from raftnode.network.date_report import DateReport
 from raftnode.network.proposals import Proposals
 from statemachine.interface.messages import (
     AppendEntries,
@@ -229,6 +230,11 @@ def _(message: ApplicationMessage) -> str:
     if isinstance(about, BlobList):
         return f"blobs {', '.join(str(blob_id.number) for blob_id in about.ids)}: {about.step.name.lower()}"
     return f"blob {about.blob_id.number} from block {about.first}: {about.kind.name.lower()}"
+
+
+@describe_message.register
+def _(message: DateReport) -> str:
+    return f"date {message.own_us // 1_000_000}"
 
 
 def describe_request(request: Request) -> str:

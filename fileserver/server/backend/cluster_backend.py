@@ -16,6 +16,7 @@ from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
+from fileserver.server.backend.date_exchange import DateExchange
 from fileserver.server.backend.members import parse_document
 from fileserver.server.backend.pending_blobs import PendingBlobs
 from fileserver.server.backend.pending_changes import PendingChanges
@@ -24,6 +25,7 @@ from fileserver.server.backend.request_clock import RequestClock
 from fileserver.server.backend.status import status_of, usage_of
 from fileserver.server.backend.unavailability import redirect_to_leader, upgrade_needed
 from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.service.answer_times import AnswerTimes
@@ -49,7 +51,7 @@ OPTIONAL_BARRIER_TIMEOUT_US: Final = 1_000_000
 class ClusterBackend:
     """The `Backend` of the service.
 
-    Its owner calls ``turn``, at the latest at the node's deadline, and runs ``watch`` as a task.
+    Its owner calls ``turn``, at the latest at the node's deadline, and runs ``watch`` and ``date_exchange.run``.
     """
 
     def __init__(
@@ -59,10 +61,10 @@ class ClusterBackend:
         store: Store,
         blobs: BlobStore,
         runtime: Runtime,
-        date_us: Callable[[], int],
+        wall_us: Callable[[], int],
         new_changes: Callable[..., PendingChanges] = PendingChanges,
     ) -> None:
-        """``store`` is what the node's machine changes. ``date_us`` reads the wall clock, for the dates of files.
+        """``store`` is what the node's machine changes. ``wall_us`` reads the wall clock, for the dates of files.
 
         The simulator passes ``new_changes`` to check every batch.
         """
@@ -78,7 +80,11 @@ class ClusterBackend:
         self._last_index_at_start: Final = node.raft.log.last_index
         self._applied_index_at_start: Final = node.replica.applied_index
         self._clock: Final = RequestClock(node, runtime.now_us, config.request_timeout_us)
-        self._changes: Final = new_changes(node, store, self._clock, self.answer_times, date_us)
+        self.date: Final = ClusterDate(store, wall_us, runtime.now_us, self.clock_us)
+        self.date_exchange: Final = DateExchange(self.date, store, node, runtime)
+        self._changes: Final = new_changes(
+            node, store, self._clock, self.answer_times, self.date_exchange.batch_date_us
+        )
         self._uploads: Final = PendingBlobs(node, blobs, self._clock)
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
         self._clock_waiters: Final = ClockWaiters()
@@ -274,4 +280,4 @@ class ClusterBackend:
         """Return the server's status."""
         usage = usage_of(self.answer_times, self._queries.status_times, self.disk, self.memory)
         status = status_of(self._config, self._node, self.store, self.blobs, self.clock_us(), self.memory, usage)
-        return {**status, "checkpoint": self.comparison.status()}
+        return {**status, **self.date.status(), "checkpoint": self.comparison.status()}

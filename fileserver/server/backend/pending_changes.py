@@ -95,8 +95,7 @@ class PendingChanges:
                 self._node.submissions.rewrite(changes.submission, self._encode(batch))
 
     def _encode(self, batch: ChangeBatch) -> bytes:
-        date_us = self._date_us()
-        return batch.encode(self._store.cluster_version, date_us if date_us > 0 else 1)  # 0 would mean no date.
+        return batch.encode(self._store.cluster_version, self._date_us())
 
     def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
         if not self._node.submissions.session:

@@ -15,6 +15,7 @@ import attrs
 
 from fileserver.model.commands import Proposal
 from fileserver.model.users import BY_SERVER, Author
+from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.kept.due import Due
@@ -39,7 +40,7 @@ class Pruner:
     _sleep: Callable[[int], Awaitable[None]]
     _is_leader: Callable[[], bool]
     _clock_us: Callable[[], int]
-    _date_us: Callable[[], int]
+    _date: ClusterDate
 
     async def run(self) -> None:
         """Search again and again, until cancelled."""
@@ -51,19 +52,17 @@ class Pruner:
 
     async def _search(self) -> None:
         store = self._store
-        due = Due(store, self._clock_us(), self._date_us())
+        due = Due(store, self._clock_us(), self._date.passed_us())
         steps = due.commands()
         while self._is_leader() and (some := [*islice(steps, STEPS_AT_ONCE)]):
             if proposals := [Proposal((command,), author=_AUTHOR) for command in some if command is not None]:
-                await self._execute(encode_batch(proposals, store.cluster_version, date_us=self._date_us()))
+                await self._execute(encode_batch(proposals, store.cluster_version, date_us=self._date.read_us()))
             elif len(some) == STEPS_AT_ONCE:
                 await self._sleep(PAUSE_US)
-            due.clock_us, due.date_us = self._clock_us(), self._date_us()
+            due.clock_us, due.date_us = self._clock_us(), self._date.passed_us()
 
 
-def pruner_for(
-    store: Store, node: Node, runtime: Runtime, clock_us: Callable[[], int], date_us: Callable[[], int]
-) -> Pruner:
+def pruner_for(store: Store, node: Node, runtime: Runtime, clock_us: Callable[[], int], date: ClusterDate) -> Pruner:
     """Return the pruner of a server in a cluster."""
     execute = partial(execute_batch, node, runtime)
-    return Pruner(store, execute, runtime.sleep, lambda: node.raft.is_leader, clock_us, date_us)
+    return Pruner(store, execute, runtime.sleep, lambda: node.raft.is_leader, clock_us, date)

@@ -27,6 +27,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
+from fileserver.store.date_table import DateTable
 from fileserver.store.files.history import History
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import unpack_numbers
@@ -136,7 +137,7 @@ class StoreSnapshot:
         self._view = state.table.view((b"",), b"")
         self._history = state.history.copy()
         self._kept = KeptSnapshot(state)
-        self._dates = state.first_date_us, state.date_us
+        self._dates = state.first_date_us, state.date_us, *state.dates.numbers()
         self._purges = state.purges.count, *sorted(state.purges.erased.items())
         self._next_blob = state.sealer.next_number
         self._writer = PieceWriter(state.cluster_version)
@@ -314,7 +315,8 @@ class StoreRestore:
 
     def _read_date(self, fields: list[Any]) -> None:
         require_numbers(*fields)
-        self._state.first_date_us, self._state.date_us = fields
+        self._state.first_date_us, self._state.date_us, *table = fields
+        self._state.dates = DateTable.from_numbers(table)
 
     def _read_blobs(self, fields: list[Any]) -> None:
         require_numbers(*fields)

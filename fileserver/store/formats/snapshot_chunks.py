@@ -25,7 +25,8 @@ Theory of operation
     ``FILES``       names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), content (array). The
                     first content can be `IN_PIECES`: then it is in the pieces before the chunk. If any file has a
                     date, these follow as a column
-    ``DATE``        the dates of the first and the last batch that had one, if any had
+    ``DATE``        the dates of the first and the last batch that had one, if any had; since cluster version 4 also
+                    the numbers of the `DateTable`
     ``FLAGGED``     names of earlier files whose only attribute is memcached's flags (array), flags (column)
     ``ATTRIBUTES``  for each earlier file with other attributes an array of its name and ``[key, value]`` pairs; since
                     cluster version 2

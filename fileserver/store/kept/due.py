@@ -32,6 +32,13 @@ def _key_of(name: Name) -> bytes:
     return path_of(name.partition(b"/")[2])
 
 
+def abort_date_us(state: State, upload: MultipartUpload) -> int | None:
+    """Return when a lifecycle rule aborts an upload; None if no rule does."""
+    began_us = state.dates.at_latest_us(upload.began_us)
+    abort = first_abort(state.kept.rules.lifecycle_of(upload.name), _key_of(upload.name), began_us)
+    return None if abort is None else abort[0]
+
+
 @attrs.define
 class Due:
     """Decides what is due at a moment. A long search has to move that moment on."""
@@ -43,14 +50,14 @@ class Due:
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
         created_us = max(file.modified_us or self._state.first_date_us, renamed_us_of(file.attributes))
-        created_us = max(created_us, self._restored_us(name))
+        created_us = max(self._state.dates.at_latest_us(created_us), self._restored_us(name))
         expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), _key_of(name), file.size, created_us)
         return expiry is not None and expiry[0] <= self.date_us
 
     def is_abandoned(self, upload: MultipartUpload) -> bool:
         """Return whether a lifecycle rule aborts an upload."""
-        abort = first_abort(self._state.kept.rules.lifecycle_of(upload.name), _key_of(upload.name), upload.began_us)
-        return abort is not None and abort[0] <= self.date_us
+        abort_us = abort_date_us(self._state, upload)
+        return abort_us is not None and abort_us <= self.date_us
 
     def exceeds_limits(self, row: Row, *, is_first: bool) -> bool:
         """Return whether the limits of its rule remove a row. A marker stays as long as an older row does."""
@@ -76,7 +83,7 @@ class Due:
         )
 
     def _restored_us(self, name: Name) -> int:
-        return self._state.restored_us.get(bucket_of(name), 0)
+        return self._state.dates.at_latest_us(self._state.restored_us.get(bucket_of(name), 0))
 
     def _is_older(self, row: Row, age_us: int) -> bool:
         return 0 < age_us <= self.clock_us - row.until_clock_us

@@ -8,6 +8,7 @@ interface, and leaves the code on both sides alone:
 * ``application``: how committed entries change the files
 * ``history``, ``past``: transactions, watches, and what servers remember of earlier changes
 * ``kept``: rules, kept versions and the state at an earlier instant; these patch the product
+* ``dates``: believing a wrong wall clock; these patch the product
 * ``consensus``: what the Raft core is told, and what it tells the node
 * ``features``: locks, memcached's commands, verify, signing in, settings and upgrades; some of these patch the product
 * ``folders``: copying, renaming, listings, dates, attributes and replaced content; most of these patch the product

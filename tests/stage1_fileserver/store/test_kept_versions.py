@@ -530,9 +530,9 @@ def test_objects_expire_at_midnight_after_their_days_and_the_bucket_stays(store)
     big = LifecycleRule("c", days=1, size_above=3, size_below=6)
     names = b"s/", b"s/l%20og", b"s/x", b"s/y"
     run(store, lifecycle(*rules, big), *map(write, names, (b"", b"", b"1234", b"123456")), date_us=TODAY_US + 1)
-    prune(store, date_us=TODAY_US + 3 * DAY_US - 1)
+    prune(store, 3 * DAY_US - 1, TODAY_US + 3 * DAY_US - 1)
     assert [*store.table.names] == [b"s/", b"s/a", b"s/l%20og", b"s/y"]
-    prune(store, date_us=TODAY_US + 3 * DAY_US)
+    prune(store, 3 * DAY_US, TODAY_US + 3 * DAY_US)
     assert find_version(store, b"s/l%20og", LATEST_ID).client == b"lifecycle"
 
 
@@ -549,9 +549,9 @@ def test_noncurrent_versions_need_both_their_days_and_enough_newer_ones(store):
 
 def test_unfinished_uploads_are_aborted(store):
     run(store, propose(BeginUpload(b"s/u", b"id")), lifecycle(LifecycleRule("a", abort_days=1)), date_us=TODAY_US)
-    prune(store, date_us=TODAY_US + DAY_US - 1)
+    prune(store, DAY_US - 1, TODAY_US + DAY_US - 1)
     assert store.multipart.entries
-    prune(store, date_us=TODAY_US + DAY_US)
+    prune(store, DAY_US, TODAY_US + DAY_US)
     assert not store.multipart.entries
 
 

@@ -20,6 +20,7 @@ from fileserver.client import Client
 from fileserver.client.session import BlockingDriver, NoConnectionError, run
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
+from fileserver.model.skew import describe_skew
 from raftnode.network.tls.files import TlsFiles
 
 if TYPE_CHECKING:
@@ -162,10 +163,12 @@ def _kept_space(rows: Sequence[Row]) -> Iterator[str]:
 
 
 def _notes(row: Row) -> Iterator[str]:
-    """Yield what a server lacks of the large content."""
+    """Yield what a server lacks of the large content, and whether its clock is wrong."""
     if isinstance(row.status, str):
         return
     server, content = row.status.get("id"), row.status.get("content", {})
+    if skew := describe_skew(row.status.get("clock_skew_seconds", 0)):
+        yield f"the clock of server {server} is {skew}"
     if missing_bytes := content.get("missing_bytes"):
         yield f"server {server} is catching up: it has {math.ceil(missing_bytes / _MIB)} MiB of content left to fetch"
     if damaged := content.get("damaged_files"):

@@ -53,6 +53,7 @@ from fileserver.model.events import EventKind
 from fileserver.model.file_locks import Mode, parse_spans
 from fileserver.model.files import Attributes, flags_of
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -206,6 +207,9 @@ class FilesModel:
         self._client = b""
         """Who makes the present change."""
         self._date_us = 0
+        self.date_offset_us: int | None = None
+        """How far the last proposed date was ahead of the clock; None before cluster version 4."""
+        self.lifecycles: dict[bytes, tuple[LifecycleRule, ...]] = {}
         self._undo: dict[bytes, tuple[int, FileState]] = {}
         """How many states each file had before the present proposal changed it, and the last of them."""
         self._expiring: set[bytes] = set()
@@ -237,13 +241,14 @@ class FilesModel:
             self.transactions.append(range(self.version, self.version + 1))
             effect = self._effects.pop()
             self.kept.record(effect, self.version, effect.old.deadline_us)
+            self._move_date(effect.old.deadline_us)
         self._note_moment(index)
 
     def apply(self, index: int, clock_us: int, session: int, payload: bytes) -> list[Applied]:
         """Execute a batch, and return the outcome of each proposal."""
         self.advance(index, clock_us)
         proposals, date_us = batch_in(payload)
-        self._date_us = date_us or self._date_us  # A server that is behind may not know of the upgrade.
+        self._move_date(self.clock_us, date_us)
         if self._date_us and not self.first_date_us:
             self.first_date_us, self.first_date_index = self._date_us, index
         applied = [self._execute(index, session, self._with_upload(session, each)) for each in proposals]
@@ -251,6 +256,20 @@ class FilesModel:
             self._past_uploads.append((index, self.uploads))
         self._note_moment(index)
         return applied
+
+    def _move_date(self, clock_us: int, proposed_us: int = 0) -> None:
+        """Date a change. A server that is behind, or has just started, may propose no date."""
+        if self.date_offset_us is None:
+            self._date_us = proposed_us or self._date_us
+        else:
+            self._date_us = max(self._date_us, proposed_us or clock_us + self.date_offset_us)
+        if proposed_us and self.cluster_version >= 4:
+            self.date_offset_us = proposed_us - clock_us
+
+    def _ends_lifecycle(self, name: bytes) -> bool:
+        """Return whether a rule's date has come for a file. No run lasts long enough for the days of a rule."""
+        bucket, slash, key = name.partition(b"/")
+        return bool(key) and any(0 < it.date_us <= self._date_us for it in self.lifecycles.get(bucket + slash, ()))
 
     def _note_moment(self, index: int) -> None:
         last = self._moments[-1]
@@ -315,7 +334,11 @@ class FilesModel:
     def _denial(self, credential: int, proposal: Proposal) -> Outcome | None:
         """Return the outcome if the client lacks a permission. Valid clients may read; the operator administers."""
         for position, command in enumerate(proposal.commands):
-            needs_admin = isinstance(command, c.SetRule | c.Purge | c.DeleteVersion | c.SetBucket)
+            needs_admin = isinstance(command, c.SetRule | c.SetLifecycle | c.Purge | c.DeleteVersion | c.SetBucket)
+            if isinstance(command, c.SetTags) and self.cluster_version >= 4:
+                current = self.past[command.name][-1]
+                tagged = self.kept.version_of(command.name, command.version, current)
+                needs_admin = tagged is not None and tagged is not current
             may_write = all(self.users.may_write(self._client, credential, name) for name in _written_by(command))
             if isinstance(command, c.SetLocks) and self._locks_for_writing(command):
                 may_write = self.users.may_write(self._client, credential, self._locked_file(command) or command.name)
@@ -692,6 +715,9 @@ class FilesModel:
         match command:
             case c.SetRule():
                 return 0 if kept.set_rule(command, self.version) else NOT_FOUND
+            case c.SetLifecycle():
+                self.lifecycles[name] = parse_lifecycle(bytes_in(command))
+                return 0
             case c.Revert() | c.CopyVersion():
                 return self._copy_version(index, command)
             case c.RevertAll():
@@ -711,6 +737,9 @@ class FilesModel:
                 return outcome
         if not command.version:
             kept.drop_if_unused(name)
+        elif command.version == self.past[name][-1].version:
+            if self._ends_lifecycle(name):
+                self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
         elif (entry := kept.find(name, command.version)) and kept.is_due(name, entry, self.clock_us):
             kept.remove(name, entry)
         return 0

@@ -30,6 +30,7 @@ from fileserver.model.commands import (
     Revert,
     RevertAll,
     SetAttributes,
+    SetLifecycle,
     SetRule,
     TransactionCommand,
     Truncate,
@@ -53,7 +54,7 @@ _ESCAPE = re.compile(rb"%([01][0-9A-F]|20|7F|25(?=(?:25)*(?:[01][0-9A-F]|20|7F))
 
 FolderCommand: TypeAlias = Copy | Rename | RenameAll | DeleteAll
 UploadCommand: TypeAlias = BeginUpload | PutPart | CopyPart | CompleteUpload | AbortUpload
-KeptCommand: TypeAlias = SetRule | Revert | RevertAll | CopyVersion | MarkDeleted | Purge | DeleteVersion
+KeptCommand: TypeAlias = SetRule | SetLifecycle | Revert | RevertAll | CopyVersion | MarkDeleted | Purge | DeleteVersion
 Operation: TypeAlias = (
     TransactionCommand | tuple[TransactionCommand, ...] | Read | ReadRange | Stat | Info | ListFiles | Log | ReadEntry
 )

@@ -21,6 +21,7 @@ from fileserver.model.commands import RequestId
 from fileserver.model.errors import Reason
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import RuleState, VersionKind
+from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 
 SHARED = (b"file-", b"own-")
 """The files that it may change. Locks, probes and memcached's keys have checks that know all their writers."""
@@ -29,6 +30,7 @@ AGES_US = (b"*", b"0", b"0", b"300000", b"4000000")
 COUNTS = (b"*", b"0", b"0", b"1", b"3")
 WEIGHTS = {
     "keep": 3,
+    "lifecycle": 1,
     "purge": 1,
     "revert": 2,
     "revert-all": 2,
@@ -72,6 +74,11 @@ class KeepingClient(ScriptedClient):
             case "keep":
                 state = rng.choices((RuleState.KEEPING, RuleState.ENDED, RuleState.SUSPENDED), (5, 3, 1))[0]
                 return [b"keep %d " % state + b" ".join(map(rng.choice, (AGES_US, COUNTS, RULE_PREFIXES)))]
+            case "lifecycle":
+                soon_us = self._environment.wall_clocks.true_us() + rng.randint(-8_000_000, 2_000_000)
+                by_days, by_date = LifecycleRule("days", days=30), LifecycleRule("date", date_us=soon_us)
+                rules = encode_lifecycle(rng.choice(([], [by_days], [by_days], [by_days, by_date])))
+                return [b"lifecycle %b/ %d\r\n%b" % (name.partition(b"/")[0], len(rules), rules)]
             case "purge":
                 one = b"%d 0 %b" % (self._any_version(name), name)
                 return [b"purge " + rng.choice((one, one, b"* 0 " + name, b"* 1 " + prefix, b"* 1"))]

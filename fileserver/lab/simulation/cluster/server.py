@@ -23,9 +23,10 @@ from fileserver.lab.simulation.cluster.blob_files import BlobFiles, WatchedBlobs
 from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
-from fileserver.lab.simulation.cluster.simulated_time import Action, WallClock
+from fileserver.lab.simulation.cluster.simulated_time import Action
+from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
-from fileserver.lab.simulation.options import RunOptions
+from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.errors import Error, Invalid
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
@@ -51,6 +52,7 @@ from fileserver.store.formats.batches import Payload, blobs_in
 from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
+from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox
 from raftnode.network.proposals import Proposals
 from raftnode.node.node import Node
@@ -110,21 +112,26 @@ class _StrictMemcached(MemcachedConversation):
 class WatchedChanges(PendingChanges):
     """Batches must decode to what was put into them, since the model reads the same bytes."""
 
-    def __init__(self, wall_clock: WallClock, *arguments: Any) -> None:
+    def __init__(self, wall_clocks: WallClocks, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._wall_clock = wall_clock
+        self._wall_clocks = wall_clocks
 
     def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
         submission = super()._submission(batch, lane, since_us)
-        proposals, date_us = batch_in(submission.payload)
+        proposals, _ = batch_in(submission.payload)
         if [*map(_meaning, proposals)] != [*map(_meaning, batch.proposals)]:
             raise Violation(f"{batch.proposals} is read back as {proposals}")
-        if self._store.cluster_version == FIRST_VERSION.number:
-            if any(needs_upgrade(each.commands) for each in proposals):
-                raise Violation(f"cluster version 1 doesn't refuse {proposals}")
-        elif date_us != self._wall_clock.last_us:
-            raise Violation(f"a batch has the date {date_us} at {self._wall_clock.last_us}")
+        if self._store.cluster_version == FIRST_VERSION.number and any(
+            needs_upgrade(each.commands) for each in proposals
+        ):
+            raise Violation(f"cluster version 1 doesn't refuse {proposals}")
         return submission
+
+    def _encode(self, batch: ChangeBatch) -> bytes:
+        payload = super()._encode(batch)
+        if (date_us := batch_in(payload)[1]) and not self._wall_clocks.is_about_now(date_us):
+            raise Violation(f"a batch has the date {date_us} at {self._wall_clocks.true_us()}")
+        return payload
 
     def _applied(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
         if len(results) != len(batch.proposals):
@@ -297,7 +304,6 @@ class SimulatedServer:
         self.blob_files = BlobFiles(self)
         self.rng = Random(f"server {environment.seed} {server_id}")
         self.clock = environment.clocks.add(start_us=self.rng.randrange(1_000_000_000))
-        self.wall_clock: WallClock = WallClock(self.clock, Random(f"wall clock {environment.seed} {server_id}"))
         self.boots = 0
         self.up = False
         self.has_left = False
@@ -528,13 +534,14 @@ class SimulatedServer:
         else:
             self.disk.spent_us = 0
             self.up = True
-            others = (self._run_turns, self._run_ticks, self._leave_when_removed)
+            dating = partial(self.backend.date_exchange.run, self._log)
+            others = (dating, self._run_turns, self._run_ticks, self._leave_when_removed)
             comparing = (
                 (self.backend.comparison.run, self._stop_if_different) if self.environment.load.verifiers else ()
             )
             reclaimer = Reclaimer(self.store, self.node, self.runtime, self._log, self.blobs.has_migrated)
             content = (*self.blobs.tasks(), *(reclaimer.tasks() if self.environment.load.big else ()))
-            pruner = pruner_for(self.store, self.node, self.runtime, self.backend.clock_us, self.wall_clock.read_us)
+            pruner = pruner_for(self.store, self.node, self.runtime, self.backend.clock_us, self.backend.date)
             pruning = (pruner.run,) if self.environment.load.keepers else ()
             compactor = Compactor(
                 self.service, self.runtime.signal, self.runtime.sleep, lambda: self.node.raft.is_leader
@@ -544,6 +551,19 @@ class SimulatedServer:
             for task in (*self.node.tasks(), *content, self.backend.watch, *others, *comparing, *pruning):
                 self.runtime.start(task)
             self._report_start()
+
+    def _wall_clock(self) -> Callable[[], int]:
+        """Return the wall clock for this boot. It is only wrong where the product promises to notice that."""
+        environment = self.environment
+
+        def has_date() -> bool:
+            return self.store.dates.date_us > 0
+
+        # Runs without faults are scenarios, which may change the members by themselves.
+        faults, model = {*environment.options.faults}, environment.consistency.model
+        keeps_members = bool(faults) and not faults & {FaultKind.MEMBERS, FaultKind.RECOVERY}
+        is_outvoted = keeps_members and environment.options.servers >= 3 and model.date_offset_us is not None
+        return environment.wall_clocks.boot(self.server_id, is_outvoted=is_outvoted, may_jump=has_date)
 
     async def _stop_if_different(self) -> None:
         await self.backend.comparison.differs.wait()
@@ -628,8 +648,8 @@ class SimulatedServer:
             self.store,
             self.blobs,
             self.runtime,
-            self.wall_clock.read_us,
-            partial(WatchedChanges, self.wall_clock),
+            self._wall_clock(),
+            partial(WatchedChanges, self.environment.wall_clocks),
         )
         versions = (other.store.cluster_version for other in self.others_up() if other.cluster is self.cluster)
         self.backend.version_at_start = max(versions, default=FIRST_VERSION.number)
@@ -741,7 +761,7 @@ class SimulatedServer:
         decoded = codec.decode(message).message
         if isinstance(decoded, ApplicationMessage):
             self.blob_files.check_sent(decode(decoded), self._servers[to].blob_files)
-        elif not isinstance(decoded, Proposals):
+        elif not isinstance(decoded, Proposals | DateReport):
             self.cluster.raft_checker.sent(self.server_id, to, decoded)
             self.cluster.durability.sent(self.server_id, to, decoded)
         environment.note("sends", self.server_id, message)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Callable
-from random import Random
 from typing import TypeAlias
 
 Action: TypeAlias = Callable[[], None]
@@ -139,25 +138,6 @@ class SkewedClock:
     def _rebase(self, ahead_us: int) -> None:
         self._base_us = self.now_us() + ahead_us
         self._base_true_us = self._loop.now_us + self.charged_us
-
-
-class WallClock:
-    """A server's date. It follows the monotonic clock, but now and then jumps by up to a day in either direction."""
-
-    def __init__(self, clock: SkewedClock, rng: Random) -> None:
-        """Begin in the year 2027."""
-        self._clock = clock
-        self._rng = rng
-        self._offset_us = 1_800_000_000_000_000
-        self.last_us = 0
-        """The last reading."""
-
-    def read_us(self) -> int:
-        """Return the microseconds since 1970."""
-        if self._rng.random() < 0.02:
-            self._offset_us += self._rng.randint(-86_400_000_000, 86_400_000_000)
-        self.last_us = self._clock.now_us() + self._offset_us
-        return self.last_us
 
 
 class Clocks:

@@ -55,6 +55,7 @@ class MemcachedConversation(Conversation[Call]):
     ) -> None:
         """``allow_flush`` lets the client delete all files at once. ``now`` tells the time of day, for exptimes."""
         super().__init__(service, MemcachedParser(max_file_bytes, now), notify, address)
+        self._now = now
         self._allow_flush: Final = allow_flush
         self._changes: Sequence[Change] = ()  # In flight.
         self._next_step: Call | None = None  # Continues a request that has been counted against the user's limit.
@@ -241,7 +242,7 @@ class MemcachedConversation(Conversation[Call]):
         store = self._service.store
         numbers = {
             "pid": os.getpid(),
-            "time": int(time.time()),
+            "time": int(self._now()),
             "version": VERSION.decode(),
             "pointer_size": 64,
             "curr_items": store.files,

@@ -1,0 +1,70 @@
+"""Exchanges reports about wall clocks with the other servers, and logs when this server's clock is wrong."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import attrs
+
+from fileserver.model.files import MICROSECONDS
+from fileserver.model.skew import describe_skew
+from fileserver.model.versions import VERSION_4
+from fileserver.server.resources.cluster_date import ClusterDate
+from fileserver.store.store import Store
+from raftnode.network.date_report import DateReport
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime, Say
+
+REPORT_US: Final = 1_000_000
+
+
+@attrs.define(eq=False)
+class DateExchange:
+    """Keeps a `ClusterDate` up to date."""
+
+    _date: ClusterDate
+    _store: Store
+    _node: Node
+    _runtime: Runtime
+    _session: int = attrs.field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._node.on_date_report = self._receive
+        # Reporting at once lets servers know the date by the time that they have elected a leader.
+        self._node.on_connected = lambda server_id: self._send(server_id, self.update())
+
+    def batch_date_us(self) -> int:
+        """Return the date for a batch, or 0 if it isn't known. The store then goes on from the last date."""
+        if (session := self._node.submissions.session) != self._session:
+            self._session = session
+            self.update()  # A server with a session has applied the log, which rules out earlier dates.
+        is_known = self._date.is_known or self._store.cluster_version < VERSION_4
+        return self._date.read_us() if session and is_known else 0
+
+    def update(self) -> DateReport:
+        """Compare the clocks now."""
+        raft = self._node.raft
+        return self._date.update(raft.server_id, raft.configuration.electors, raft.leader_id)
+
+    async def run(self, say: Say) -> None:
+        """Report regularly, until cancelled."""
+        raft, was_wrong = self._node.raft, False
+        while True:
+            await self._runtime.sleep(REPORT_US)
+            report = self.update()
+            for server_id in sorted(raft.configuration.members - {raft.server_id}):
+                self._send(server_id, report)
+            why = describe_skew(self._date.skew_us() / MICROSECONDS)
+            if why and not was_wrong:
+                say("clock skew", why=f"this server's clock is {why}")
+            elif was_wrong and not why:
+                say("this server's clock agrees with the cluster's date again")
+            was_wrong = bool(why)
+
+    def _send(self, server_id: int, report: DateReport) -> None:
+        if (self._node.supported_version(server_id) or 0) >= VERSION_4:
+            self._node.send(server_id, report)
+
+    def _receive(self, server_id: int, report: DateReport) -> None:
+        self._date.hear(server_id, report)
+        self.update()

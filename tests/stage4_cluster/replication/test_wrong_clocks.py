@@ -1,0 +1,71 @@
+"""Real servers whose wall clocks are wrong."""
+
+import json
+import time
+from contextlib import ExitStack, closing
+from datetime import datetime
+
+import pytest
+
+from fileserver.lab.torture.preload import Controls, build_library
+from tests.support.clusters import NOT_FORKED, eventually, run_program
+from tests.support.line_client import connected
+
+ERROR_SECONDS = 60 * 86400
+RULES = b'{"id":"month","days":30}\n{"id":"now","prefix":"z","date_us":1}\n'
+
+
+@pytest.fixture
+def clocks(tmp_path):
+    if (library := build_library(tmp_path)) is None:
+        pytest.skip("changing a server's clock needs a C compiler")
+    with ExitStack() as stack:
+        yield {each: stack.enter_context(closing(Controls(library, tmp_path / f"clock-{each}"))) for each in (1, 2, 3)}
+
+
+async def check_dates_and_rules(cluster, folder):
+    """Write through each server, and let the lifecycle rules search the bucket."""
+    dates = [time.time() - 60]
+    for server_id in cluster.running:
+        async with connected(cluster.port(server_id)) as client:
+            await client.ask(b"write b/%b/%d 0\r\n\r\n" % (folder, server_id))
+            reply = await client.ask(b"info b/%b/%d\r\n" % (folder, server_id))
+            dates.append(datetime.fromisoformat(json.loads(reply.partition(b"\r\n")[2])["modified"]).timestamp())
+    dates.append(time.time() + 1)
+    assert dates == sorted(dates)
+    async with connected(cluster.port(1)) as client:
+
+        async def has_searched():
+            return (await client.ask(b"stat b/z\r\n")).startswith(b"ERR_FILE_NOT_FOUND")
+
+        await client.ask(b"write b/z 0\r\n\r\n")
+        await eventually("the rule deletes what is due", has_searched)
+        assert (await client.ask(b"list b/%b/\r\n" % folder)).count(folder) == len(cluster.running)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sign", [1, -1])
+async def test_neither_a_wrong_leader_nor_a_jump_everywhere_is_believed(make_cluster, clocks, sign):
+    cluster = make_cluster(3)
+    clocks[1].set_clock(sign * ERROR_SECONDS * 10**6)
+    for server_id, clock in clocks.items():
+        cluster.variables = NOT_FORKED | clock.environment()
+        cluster.launch(server_id)
+    await cluster.leader()
+
+    async def has_noticed():
+        statuses = await cluster.statuses()
+        is_upgraded = statuses and all(each["cluster_version"] >= 4 for each in statuses.values())
+        return is_upgraded and "clock skew" in cluster.log(1) and statuses
+
+    statuses = await eventually("server 1 logs its skew", has_noticed)
+    assert [round(statuses[each]["clock_skew_seconds"] / ERROR_SECONDS) for each in clocks] == [sign, 0, 0]
+    fs = "fs", "--servers", f"127.0.0.1:{cluster.port(1)}"
+    assert "the clock of server 1 is" in run_program(*fs, "status").stdout
+    assert run_program(*fs, "leader", "--to", 1).returncode == 0
+    async with connected(cluster.port(1)) as client:
+        assert (await client.ask(b"lifecycle b/ %d\r\n%b\r\n" % (len(RULES), RULES))).startswith(b"OK")
+    await check_dates_and_rules(cluster, b"minority")
+    for clock in clocks.values():
+        clock.set_clock(sign * ERROR_SECONDS * 10**6)
+    await check_dates_and_rules(cluster, b"everywhere")
