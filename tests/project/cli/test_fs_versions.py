@@ -256,6 +256,14 @@ def test_a_large_folder_is_reverted_in_parts(fs, client):
     assert b"5,001 files have changed: they are reverted in parts" in done.stderr
 
 
+@pytest.mark.parametrize("line", ["purge leak/a", "purge -r leak", "purge leak/a --version {}"])
+def test_purge_of_a_deleted_file_that_only_the_history_has(fs, ok, client, line):
+    leaked = client.write("leak/a", "password")
+    client.delete("leak/a")
+    ok(line.format(leaked))
+    assert fs("read", "leak/a", "--version", leaked).returncode == 1
+
+
 def test_purge(fs, ok, client):
     client.keep("p")
     first, second, current = (client.write("p2", content) for content in "abc")

@@ -7,6 +7,8 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
+from typing import Final
 
 import attrs
 import click
@@ -25,11 +27,14 @@ from fileserver.client.arguments import keep_command
 from fileserver.client.results import ruled
 from fileserver.client.session import rule_set_in, run, versions_in
 from fileserver.model.commands import SetRule
-from fileserver.model.keeping.kept import KeepRule, RuleState
+from fileserver.model.keeping.kept import KeepRule, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions, ListRules
+from fileserver.model.queries import ListAllVersions, ListRules, ListVersions
 from fileserver.protocol.details import format_date
+
+_SEARCHED_NAMES_MAX: Final = 100
+"""How many files of a deleted folder are looked up in the history, each with a request."""
 
 
 @click.command()
@@ -161,10 +166,11 @@ def _actions(rule: LifecycleRule) -> Iterator[str]:
 @click.option("--version", type=PlainNumber(), help="Remove only this version (see versions).")
 @click.pass_context
 def purge(context: click.Context, name: str, recursive: bool, version: int | None) -> None:
-    """Remove the kept versions of a file for good.
+    """Remove the earlier versions of a file for good, whether a rule or the history has them.
 
     The current version stays. purge -r test means the folder test/, and never test2. Only an admin can purge, and it
-    can't be undone: --at no longer reaches the instants at which those versions existed.
+    can't be undone: --at no longer reaches the instants at which those versions existed. The servers then erase the
+    bytes from their directories in the background.
     """
     if recursive and version is not None:
         raise click.UsageError("--version is for a single file, and can't be combined with -r")
@@ -189,17 +195,32 @@ def _purge(client: Client, name: bytes, recursive: bool) -> int:
     text, was_folder = name.decode("utf-8", "replace"), _was_folder(client, name)
     if recursive and was_folder:
         return client.purge_all(with_slash(name))
-    if not name.endswith(b"/") and ((count := client.purge(name)) or is_file(client, name)):
-        return count
+    if not name.endswith(b"/"):
+        earlier = _earlier_versions(client, name)
+        if (count := client.purge(name) or earlier) or is_file(client, name):
+            return count
+    if recursive and not is_too_long(prefix := with_slash(name)):
+        client.purge_all(prefix)  # The servers' logs may have files that the history has forgotten.
     if was_folder:
         raise BadRequestError(f"{text} is a folder: add -r to include all its files")
     raise NoSuchFileError(f"there is no such file or folder, and no kept version: {text}")
 
 
+def _earlier_versions(client: Client, name: bytes) -> int:
+    """Count a file's earlier versions and deletions. A purge itself doesn't count those in the history."""
+    with suppress(NoSuchFileError, DeniedError):
+        versions = versions_in(run(client.session.call(ListVersions(name))))
+        return sum(each.kind is not VersionKind.CURRENT for each in versions)
+    return 0
+
+
 def _was_folder(client: Client, name: bytes) -> bool:
-    """Return whether a folder has files, kept versions or deletions."""
+    """Return whether a folder has files, kept versions or deletions, or versions in the history."""
     if not is_too_long(prefix := with_slash(name)):
         with suppress(DeniedError):
             query = ListAllVersions(1, prefix=prefix)
-            return is_folder(client, name) or bool(versions_in(run(client.session.call(query))))
+            if is_folder(client, name) or versions_in(run(client.session.call(query))):
+                return True
+            names = dict.fromkeys(change.name for change in reversed(client.log(prefix)))
+            return any(_earlier_versions(client, each) for each in islice(names, _SEARCHED_NAMES_MAX))
     return False
