@@ -116,8 +116,8 @@ async def test_replacing_the_authority_and_the_certificates(aged: AgedCluster, t
     aged.fs(MEMBERS[0], f"certificates {tmp_path} --config cluster.json --client anna")
     trusted, authority = aged.certificates / "ca.pem", (tmp_path / "ca.pem").read_text()
     trusted.write_text(trusted.read_text() + authority)
-    for file in tmp_path.glob("server-*"):
-        file.replace(aged.certificates / file.name)
+    for file in await trio.Path(tmp_path).glob("server-*"):
+        await file.replace(aged.certificates / file.name)
 
     async def are_in_use() -> bool:
         return all(
