@@ -44,6 +44,7 @@ from fileserver.server.frontends.memcached.conversation import MemcachedConversa
 from fileserver.server.http.gateway_process import GatewayProcess
 from fileserver.server.monitoring.metrics import Metrics
 from fileserver.server.resources.compactor import Compactor
+from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.free_memory import usable_bytes
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
@@ -177,6 +178,7 @@ async def serve(
             for task in (
                 *blobs.tasks(),
                 backend.watch,
+                Eraser(store, node, storage, runtime, _log_event).run,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
                 pruner_for(store, node, runtime, backend.clock_us, backend.date).run,
                 Compactor(service, runtime.signal, runtime.sleep, lambda: node.raft.is_leader).run,

@@ -235,6 +235,10 @@ class Node:
         """Make a snapshot soon, whether or not one is due."""
         self._snapshots.request()
 
+    async def retire_log(self) -> bool:
+        """Continue the log in a new file, and recycle no earlier one. Return False if the disk is full."""
+        return await self._saver.retire_log()
+
     def submit(self, submission: Submission) -> None:
         """Have every server apply a batch exactly once, however long that takes."""
         self.submissions.add(submission)
