@@ -1,7 +1,8 @@
 """One run of a simulated cluster, with its clients, faults and checks.
 
 A run has two phases. During the first, faults happen; the cluster may be slow, but never wrong. Then all faults end,
-and the cluster has to recover (:mod:`fileserver.lab.simulation.recovery`).
+and the cluster has to recover (:mod:`fileserver.lab.simulation.recovery`). In the end, a backup of the cluster is
+restored (:mod:`fileserver.lab.simulation.backup`).
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from itertools import cycle
 from typing import ClassVar
 from unittest.mock import patch
 
+from fileserver.lab.simulation.backup import check_backup
 from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
 from fileserver.lab.simulation.clients.careless_client import CarelessClient
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
@@ -135,6 +137,7 @@ class Simulation:
             self.faults.begin()
             self.loop.run_until(duration_us)
             self.heal_and_check()
+            check_backup(next(server for server in self.servers.values() if server.up))
 
     def start(self) -> None:
         """Start all servers and clients."""

@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.simulation.planted import (
     application,
+    backups,
     blobs,
     buckets,
     client,
@@ -39,6 +40,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         history,
         past,
         kept,
+        backups,
         dates,
         buckets,
         permissions,

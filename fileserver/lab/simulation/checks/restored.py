@@ -1,0 +1,104 @@
+"""Compares a store that was restored from a backup with the model. Functions raise :class:`Violation`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import attrs
+
+from fileserver.lab.simulation.checks.blobs import BlobBytes
+from fileserver.lab.simulation.checks.file_state import FileState
+from fileserver.lab.simulation.checks.kept import Entry
+from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
+from fileserver.lab.simulation.checks.model import NEVER_WAS, FilesModel
+from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.model.contents import Content, bytes_of
+from fileserver.model.errors import Gone
+from fileserver.store.kept.past import Past
+from fileserver.store.store import Store
+
+_RESTORED = 0
+"""The id by which messages call the restored server."""
+
+
+class _InMemory(BlobBytes):
+    def of(self, content: Content) -> bytes:
+        return bytes_of(content)
+
+
+def check_restored(new: Store, old: Store, model: FilesModel, clocks_us: range, *, has_origins: bool) -> None:
+    """Check a store whose clock is 0. The backup was made of ``old``, whose clock was within ``clocks_us`` then."""
+
+    def saved(file: FileState) -> FileState:
+        file = attrs.evolve(file, modified_us=file.modified_us or model.first_date_us)
+        return file if has_origins else attrs.evolve(file, made_by=0, renamed_us=0)
+
+    _check_files(new, {name: saved(file) for name, file in model.present().items()})
+    check_rules(_RESTORED, new, model.kept)
+    _check_versions(new, model, clocks_us, saved)
+    _check_instants(new, model)
+    _demand("buckets", {name: it.encoded for name, it in new.buckets.by_prefix.items()}, model.buckets)
+    _demand("restarted lifecycle rules", {*new.restored_us}, {*old.kept.rules.lifecycles})
+    _demand("settings and dates", _beyond_the_model(new), _beyond_the_model(old))
+
+
+def _demand(what: object, found: object, expected: object) -> None:
+    if found != expected:
+        raise Violation(f"after a restore, {what}: {found!r:.600}, and it should be {expected!r:.600}")
+
+
+def _check_files(new: Store, files: dict[bytes, FileState]) -> None:
+    _demand("the names", [*new.table.names], sorted(files))
+    for name, state in files.items():
+        file = new.lookup(name)
+        assert file is not None, "the names are equal"
+        found = file.version, file.modified_us, file.attributes, bytes_of(file.content)
+        date_us = state.modified_us or file.modified_us  # Cluster version 1 has no dates.
+        _demand(name, found, (state.version, date_us, state.stored_attributes, state.content))
+        if state.made_by:
+            _demand(f"the identity {state.made_by}", new.table.name_of(state.made_by), name)
+
+
+def _check_versions(new: Store, model: FilesModel, clocks_us: range, saved: Callable[[FileState], FileState]) -> None:
+    """Check the kept versions and markers, which all have the ages that they had at one moment of the backup."""
+    pairs = zip(model.kept.under(b""), new.kept.index.all_rows(), strict=True)
+    shifts_us = (entry.until_clock_us - row.until_clock_us for (_, entry), row in pairs if entry.until)
+    shift_us = min(max(next(shifts_us, 0), clocks_us[0]), clocks_us[-1])
+
+    def restored(entry: Entry) -> Entry:
+        until_clock_us = entry.until_clock_us - shift_us if entry.until else 0
+        return entry._replace(until_clock_us=until_clock_us, file=saved(entry.file) if entry.file else None)
+
+    entries = {name: tuple(map(restored, own)) for name, own in model.kept.entries.items()}
+    check_rows(_RESTORED, new, attrs.evolve(model.kept, entries=entries), _InMemory())
+
+
+def _check_instants(new: Store, model: FilesModel) -> None:
+    """Read each file right before and after each transaction that has changed it. In between, it stays the same."""
+    past, files = Past(new), dict[bytes, FileState]()
+    unknown = {name: model.kept.unknown(name, is_prefix=False) for name in model.past}
+
+    def check(name: bytes, at: int) -> None:
+        if (gaps := unknown[name]) is None:
+            return
+        file, state = past.file(name, at), files.get(name, NEVER_WAS)
+        if isinstance(file, Gone):
+            _demand(f"whether {name!r} is unknown at {at}", True, any(at in gap for gap in gaps))
+        else:
+            found = (0, b"") if file is None else (file.version, bytes_of(file.content))
+            _demand(f"{name!r} at {at}", found, (state.version, state.content))
+
+    for versions in model.transactions if model.kept.rules else ():
+        changed = {change.name: change.left for change in map(model.changes.__getitem__, versions)}
+        for name, state in changed.items():
+            check(name, versions[0] - 1)
+            files[name] = state
+            check(name, versions[-1])
+
+
+def _beyond_the_model(store: Store) -> object:
+    """Return what the model doesn't have in full, so that it has to be compared with the old cluster."""
+    users = {name: user.settings for name, user in store.users.by_name.items()}
+    quotas = sorted((it.prefix, it.bytes_max, it.files_max, it.used_files) for it in store.quotas)
+    dates = [(row.since_us, row.until_us) for row in store.kept.index.all_rows()]
+    return users, quotas, [*store.kept.rules.rule_set().lines()], dates
