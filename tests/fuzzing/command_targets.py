@@ -157,6 +157,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     ),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", bytes(4), 1, b"66,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 1, b"18,1,1,1,2,2,0,1,anna"))),
+    (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 2, b"+146,2,2,1,3,2,0,1,", (("", "7 1"),)))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 

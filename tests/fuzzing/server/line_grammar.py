@@ -184,6 +184,7 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         "attributes {numbytes}\r\n{attributes_content}\r\nwrite a/1 1\r\nx\r\ninfo a/1\r\ndir a/\r\nexport a/1\r\n",
         "attributes {numbytes}\r\n{attributes_content}\r\nonce {client} {number} copy a/1 a/2\r\nfetch a/2 0 1\r\n",
         "attributes {numbytes}\r\n{attributes_content}\r\nonce {client} {number} put-object a/2 1\r\nx\r\ninfo a/2\r\n",
+        "attributes {numbytes} {date} {identity} {other}\r\n{attributes_content}\r\nimport-file a/r 2 1\r\nx\r\n",
         "attributes {numbytes} {date}\r\n{attributes_content}\r\nimport-file a/dated 1 1\r\nx\r\n",
         "begin\r\nwrite a/1 1\r\nx\r\ntrailer {numbytes}\r\n{attributes_content}\r\ncommit\r\ninfo a/1\r\n",
         "begin\r\nwrite {name} 1\r\nx\r\nmore 1\r\ny\r\ncommit\r\nmore 1\r\nz\r\n",
