@@ -133,13 +133,15 @@ class Coherence:
 
     # Questions
 
-    async def enter(self, process: Process, node: Node) -> None:
-        """Make sure that a node which a process has named is where the kernel thinks. Raises ESTALE and ENOENT."""
-        if node.is_stale:
-            await self.refresh(node)
-        if self._nodes.is_news(node, process.pid):
+    async def enter(self, process: Process, *named: Node) -> None:
+        """Make sure that nodes which a process has named are where the kernel thinks. Raises ESTALE and ENOENT."""
+        for node in named:
+            if node.is_stale:
+                await self.refresh(node)
+        # The kernel retries only once, so one error has to tell the process about all nodes.
+        if [node for node in named if self._nodes.is_news(node, process.pid)]:
             raise failure(errno.ESTALE)
-        if node.is_gone:
+        if any(node.is_gone for node in named):
             raise failure(errno.ENOENT)
 
     async def refresh(self, node: Node) -> None:

@@ -89,7 +89,8 @@ class FileSystem:
         self._times: Final = DirectoryTimes(self._remote, self._nodes, self._coherence, self._lease, self._tree.mutex)
         self._handles: Final = count(1)
         self._files: Final[dict[int, _OpenFile]] = {}
-        self._listings: Final[dict[int, Listing]] = {}
+        self._listings: Final[dict[int, tuple[int, Listing]]] = {}
+        """By handle, with the number by which the directory was opened."""
         self._retries: Final[dict[int, tuple[float, Node | None]]] = {}
         """By pid: when an open failed with ESTALE, and what the process has looked up since."""
         self._tasks: Final[list[Task]] = []
@@ -125,6 +126,7 @@ class FileSystem:
             self._may_write_all = True
         await self._coherence.start()
         self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
+        self._tasks.append(session.driver.spawn(self._nodes.former_names.follow, "follow drops"))
         self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
         self._tasks.append(session.driver.spawn(self._times.save_after_pauses, "save times"))
         self._tasks.append(session.driver.spawn(lambda: self._lease.keep(lambda: self._locks.needs_lease), "renew"))
@@ -178,7 +180,11 @@ class FileSystem:
         node = await self._tree.find(process, self._nodes[parent], leaf)
         if retry is not None:
             self._retries[process.pid] = retry[0], node
-        return self._nodes.looked_up(node, process.pid)
+        found = self._nodes.looked_up(node, process.pid)
+        is_opening = retry is not None and self._remote.driver.now() < retry[0] + _RETRY_SECONDS
+        if self._nodes.has_former_name(node) and not is_opening:
+            return self._nodes.as_alias(found)
+        return self._nodes.seen_through(parent, found)
 
     def forget(self, node: int, count: int) -> None:
         """Undo lookups."""
@@ -189,15 +195,17 @@ class FileSystem:
     ) -> Stat:
         """Make a directory, a link to ``target``, or any other type of file. The mode has the type."""
         node = await self._tree.make(process, self._nodes[parent], leaf, mode, device=device, content=target)
-        return self._nodes.looked_up(node, process.pid)
+        return self._nodes.seen_through(parent, self._nodes.looked_up(node, process.pid))
 
     async def unlink(self, process: Process, parent: int, leaf: bytes) -> None:
         """Remove a file."""
         await self._tree.unlink(process, self._nodes[parent], leaf)
+        self._nodes.changed_through(parent, leaf)
 
     async def remove_directory(self, process: Process, parent: int, leaf: bytes) -> None:
         """Remove an empty directory."""
         await self._tree.remove_directory(process, self._nodes[parent], leaf)
+        self._nodes.changed_through(parent, leaf)
 
     async def rename(
         self, process: Process, parent: int, leaf: bytes, new_parent: int, new_leaf: bytes, *, may_replace: bool = True
@@ -205,24 +213,29 @@ class FileSystem:
         """Move a file or a directory."""
         nodes = self._nodes
         await self._tree.rename(process, nodes[parent], leaf, nodes[new_parent], new_leaf, may_replace=may_replace)
+        nodes.changed_through(parent, leaf)
+        nodes.changed_through(new_parent, new_leaf)
 
     def _note_touch(self, directory: Node) -> None:
         self._times.note(directory)
 
     # Nodes
 
-    async def stat(self, node: int) -> Stat:
+    async def stat(self, process: Process, node: int) -> Stat:
         """Return what is known about a node. A file that is gone has no links, since it may still be open."""
         subject = self._nodes[node]
         if subject.is_stale and subject.is_directory:
             async with self._tree.mutex:
-                name = subject.name
+                name, ticket = subject.name, subject.name_ticket
+                may_be_by_name = not ticket or self._nodes.former_names.may_be_cached(ticket)
                 await self._coherence.refresh(subject)
-                if subject.is_gone or subject.name != name:  # The caller has probably come by the old name.
+                # The kernel retries a call only once and `fstat` never, so a working directory mustn't get more.
+                has_moved = may_be_by_name and subject.name != name and self._nodes.is_news(subject, process.pid)
+                if subject.is_gone or has_moved:
                     raise failure(errno.ESTALE)
         elif subject.is_stale:
             await self._coherence.refresh(subject)
-        return self._nodes.stat(subject)
+        return self._nodes.seen_through(node, self._nodes.stat(subject))
 
     async def set_stat(self, process: Process, node: int, change: StatChange, handle: int | None) -> Stat:
         """Change the size, mode, owner or times of a node. ``handle`` is given for ``ftruncate`` only."""
@@ -241,7 +254,8 @@ class FileSystem:
         else:
             await self._coherence.enter(process, subject)
             await self._contents.change(subject, change, may_defer=False, may_follow=False)
-        return self._nodes.stat(subject)
+        self._nodes.changed_through(node)
+        return self._nodes.seen_through(node, self._nodes.stat(subject))
 
     async def _change_directory(self, process: Process, directory: Node, change: StatChange) -> None:
         async with self._tree.mutex:
@@ -283,7 +297,7 @@ class FileSystem:
         except OSError:
             self._nodes.forget(node.number, 1)
             raise
-        return self._nodes.stat(node), opened
+        return self._nodes.seen_through(parent, self._nodes.stat(node)), opened
 
     async def open(self, process: Process, node: int, flags: int) -> Opened:
         """Open a file as the cluster has it now, and truncate it if the flags say so."""
@@ -294,7 +308,7 @@ class FileSystem:
         # The kernel retries only once, and a file can be replaced again and again. The retry's lookup is recent enough.
         is_retry = looked_up is subject and now < failed_at + _RETRY_SECONDS
         is_misnamed = self._nodes.is_news(subject, process.pid) or (subject.is_gone and not subject.is_private)
-        if is_misnamed and not is_retry:
+        if (is_misnamed and not is_retry) or node != subject.number:  # An alias would have pages of its own.
             self._retries[process.pid] = self._remote.driver.now(), None
             if len(self._retries) > _RETRIES_MAX:
                 del self._retries[next(iter(self._retries))]
@@ -411,16 +425,20 @@ class FileSystem:
         directory = self._nodes[node]
         async with self._tree.mutex:
             await self._coherence.enter(process, directory)
-        self._listings[handle := next(self._handles)] = Listing(directory, self._remote, self._nodes, self._coherence)
+        handle = next(self._handles)
+        self._listings[handle] = node, Listing(directory, self._remote, self._nodes, self._coherence)
         return handle
 
     async def read_directory(self, handle: int, offset: int, fits: Callable[[bytes], bool]) -> list[Entry]:
         """Return the entries from an offset on, while ``fits`` says that a name has room; none at the end."""
-        listing = self._listings[handle]
+        number, listing = self._listings[handle]
         async with self._tree.mutex:
             if listing.directory.is_stale:
                 await self._coherence.refresh(listing.directory)
-            return await listing.read(offset, fits)
+            entries = await listing.read(offset, fits)
+        if number == listing.directory.number:
+            return entries
+        return [each._replace(stat=self._nodes.seen_through(number, each.stat)) for each in entries]
 
     def release_directory(self, handle: int) -> None:
         """End the handle of a directory."""

@@ -31,6 +31,7 @@ from fileserver.model.names import AFTER_ALL_PATHS, path_of
 from fileserver.mount.attributes import Metadata, metadata_in
 from fileserver.mount.edits import Edits
 from fileserver.mount.exclusion import Mutex
+from fileserver.mount.former_names import FormerNames
 from fileserver.mount.interface import ROOT, KernelCache, Stat
 from fileserver.mount.options import Options
 
@@ -61,6 +62,10 @@ class Node:
     is_gone: bool = False
     displaced: tuple[float, set[int]] | None = None
     """When another machine was found to have moved or removed the node, and the processes that know this."""
+    name_ticket: int = 0
+    """The ticket of `FormerNames` for the present name, once an event has removed that name."""
+    former_ticket: int = 0
+    """The ticket for the name before the node was displaced."""
     has_stat: bool = False
     """Whether the kernel may have cached a `Stat` that it hasn't been told to drop."""
     changes: int = 0
@@ -126,6 +131,8 @@ class NodeTable:
         self._options: Final = options
         self._mounted_ns: Final = options.date_ns()
         self._by_number: Final[dict[int, Node]] = {}
+        self.former_names: Final = FormerNames(driver, kernel)
+        self._by_alias: Final[dict[int, Node]] = {}
         self._by_identity: Final[dict[int, Node]] = {}
         self._by_name: Final = SortedDict()
         self._last_number = ROOT - 1
@@ -143,7 +150,7 @@ class NodeTable:
         return len(self._by_number)
 
     def __getitem__(self, number: int) -> Node:
-        return self._by_number[number]
+        return self._by_number.get(number) or self._by_alias[number]
 
     def named(self, name: Name) -> Node | None:
         """Return the node that is believed to have a name."""
@@ -152,11 +159,11 @@ class NodeTable:
 
     def forget(self, number: int, count: int) -> None:
         """Undo lookups, and remove the node after the last one."""
-        node = self._by_number[number]
+        node = self._by_alias.pop(number, None) or self._by_number[number]
         node.lookups -= count
         if node.lookups <= 0 and node is not self.root:
             self._unlist(node)
-            del self._by_number[number]
+            del self._by_number[node.number]
 
     # What the kernel sees
 
@@ -195,6 +202,7 @@ class NodeTable:
     def looked_up(self, node: Node, pid: int = 0) -> Stat:
         """Count a lookup, and return its result."""
         node.lookups += 1
+        node.name_ticket = 0
         if node.displaced is not None:
             node.displaced[1].add(pid)
         return self.stat(node)
@@ -210,6 +218,30 @@ class NodeTable:
         is_informed = pid in informed
         informed.add(pid)
         return not is_informed
+
+    # Aliases (:mod:`~fileserver.mount.former_names`)
+
+    def has_former_name(self, node: Node) -> bool:
+        """Return whether the kernel may still find a node under a name that it no longer has."""
+        return self.former_names.may_be_cached(node.former_ticket)
+
+    def as_alias(self, found: Stat) -> Stat:
+        """Return the result of a lookup with a new alias."""
+        self._last_number += 1
+        self._by_alias[self._last_number] = self._by_number[found.node]
+        return found._replace(node=self._last_number, cache_seconds=0)
+
+    def seen_through(self, number: int, found: Stat) -> Stat:
+        """Return a result for a request about this number. Invalidations don't reach an alias or its entries."""
+        return found._replace(cache_seconds=0) if number in self._by_alias else found
+
+    def changed_through(self, number: int, leaf: bytes = b"") -> None:
+        """Note that a request has changed a node or an entry. Through an alias, the kernel can't tell which."""
+        if (node := self._by_alias.get(number)) is not None:
+            self._drop_content(node)
+            if leaf:
+                self._kernel.drop_entry(node.number, leaf)
+                self._kernel.drop_entry(number, leaf)
 
     # Answers
 
@@ -326,6 +358,8 @@ class NodeTable:
             self.invalidate(node)
             if is_removal and node.is_directory:
                 self.drop_entry(node)
+            if is_removal and (node.is_directory or node.handles):
+                node.name_ticket = self.former_names.ticket()
             if is_edit_of_marker:
                 return
         self._remember_date(split(name)[0])
@@ -382,6 +416,7 @@ class NodeTable:
     def _displace(self, node: Node) -> None:
         node.displaced = self._driver.now(), set()
         self.drop_entry(node)
+        node.former_ticket = node.name_ticket or self.former_names.ticket()
         self._kernel.drop_stat(node.number)
 
     def _remember(self, name: Name, version: int) -> None:
@@ -426,7 +461,7 @@ class NodeTable:
                 self.doubt(holder)
             self._by_name[name] = node
         if name != node.name:
-            node.heard = 0  # That event was about the old name.
+            node.heard = node.name_ticket = 0  # That event was about the old name.
         node.name, node.file = name, file
         if file.version:
             self._by_identity[node.identity] = node

@@ -182,6 +182,7 @@ class Tree:
         is_directory = self._nodes.named(parent.name + name_of(leaf) + b"/") is not None
         while True:
             async with self.mutex.exclusively() if is_directory else self.mutex:
+                await self._coherence.enter(process, parent, new_parent)
                 source = await self._name_in(process, parent, leaf)
                 target = await self._name_in(process, new_parent, new_leaf)
                 move = self._move_directory if is_directory else self._move_file
@@ -205,6 +206,7 @@ class Tree:
         try:
             version = await self._commit_removing(target, commands, left=left, entered=entered)
         except VersionError:
+            await self._existing(source)  # If another machine has made the same rename, the answer is ENOENT.
             raise failure(errno.EISDIR if may_replace else errno.EEXIST) from None
         self._nodes.renamed(source, target, version)
 
@@ -213,6 +215,8 @@ class Tree:
         if new.startswith(old):
             raise failure(errno.EINVAL)
         replaced = await self._ask(target)
+        if replaced is not None:
+            await self._existing(source)
         if replaced is not None and not may_replace:
             raise failure(errno.EEXIST)
         if replaced is not None and replaced[0] == target:

@@ -154,7 +154,7 @@ class Operations:
     # Nodes
 
     async def _stat(self, request: Request) -> bytes:
-        return wire.encode_stat(await self._files.stat(request.node))
+        return wire.encode_stat(await self._files.stat(request.process, request.node))
 
     async def _set_stat(self, request: Request) -> bytes:
         given, handle, size, atime, mtime, atime_ns, mtime_ns, mode, uid, gid = wire.SETATTR_IN.unpack_from(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import TypeAlias
 
@@ -159,6 +160,30 @@ class Situations:
         for process in (self.me, self.remote) * 4:
             await self.me.runs((process, partial(echo, process)))
         await self._expect({b"log": b"".join(lines)})
+
+    async def _race_for(self, name: bytes) -> None:
+        """Let three processes make the same renames. The checker demands a change for each success."""
+
+        async def claim(process: Process, old: bytes) -> None:
+            await process.sleep(process.mount.driver.rng.uniform(0, 0.02))
+            with suppress(FileNotFoundError):
+                await process.rename(old, old + b"x")
+
+        racers = (self.me, self.neighbour, self.remote)
+        for number in range(10):
+            old = name + b"x" * number
+            await self.me.sleep(0.2)
+            await self.me.runs(*((each, partial(each.size_of, old)) for each in racers))
+            await self.me.runs(*((each, partial(claim, each, old)) for each in racers))
+
+    async def two_machines_rename_one_directory(self) -> None:
+        await self.me.make(b"job")
+        await self._race_for(b"job")
+
+    async def two_machines_rename_one_open_file(self) -> None:
+        await self.me.put(b"job")
+        async with self.me.open(b"job", os.O_RDONLY):
+            await self._race_for(b"job")
 
     async def _replace(self, times: int) -> None:
         for _ in range(times):

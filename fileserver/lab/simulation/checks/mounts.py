@@ -301,15 +301,6 @@ class MountChecker:
             call.reached[0][-1], call.paths = {file}, ()
         self._ends(call, is_complete=not call.flags & os.O_TRUNC)
 
-    def is_skipped(self, call: Call) -> None:
-        """Check a rename that the kernel has answered itself, because it has one node under both names.
-
-        Another machine has just made the same rename. ENOENT would be right, and this is a known limit of the mount.
-        """
-        self.now()
-        self._demand(call.reached[1][-1], "a rename succeeds, and its target doesn't exist", call)
-        self._ends(call)
-
     def fails(self, call: Call, error: int | None) -> None:
         """Check a call that has failed."""
         self.now()

@@ -73,8 +73,6 @@ class Inode:
     """When the stat was last set or dropped. The reply to an earlier request is ignored."""
     page: bytes | None = None
     lookups: int = 0
-    opens: int = 0
-    releases: int = 0
 
 
 @attrs.frozen(eq=False)
@@ -169,7 +167,7 @@ class Kernel:
         """See lstat(2)."""
 
         async def attempt(is_retry: bool) -> Stat:
-            return await self._stat(await self._walk(process, path.split(b"/"), is_retry), is_forced=is_retry)
+            return await self._stat(process, await self._walk(process, path.split(b"/"), is_retry), is_forced=is_retry)
 
         return await self._resolving(process, attempt)
 
@@ -201,10 +199,10 @@ class Kernel:
 
         await self._resolving(process, attempt)
 
-    async def rename(self, process: Process, path: bytes, new_path: bytes, *, may_replace: bool = True) -> bool:
-        """See renameat2(2). Return False if both paths lead to one directory, or to one file that has been open."""
+    async def rename(self, process: Process, path: bytes, new_path: bytes, *, may_replace: bool = True) -> None:
+        """See renameat2(2)."""
 
-        async def attempt(is_retry: bool) -> bool:
+        async def attempt(is_retry: bool) -> None:
             (parent, leaf), (new_parent, new_leaf) = [await self._parent(process, it, is_retry) for it in paths]
             async with AsyncExitStack() as locks:
                 if parent is not new_parent:
@@ -212,7 +210,6 @@ class Kernel:
                 for each in sorted(dict.fromkeys((parent, new_parent)), key=lambda it: len(self._ancestors(it.node))):
                     await locks.enter_async_context(each.lock.held())
                 inode = _existing(await self._find(process, parent, leaf, is_forced=is_retry))
-                releases = inode.releases
                 target = await self._find(process, new_parent, new_leaf, is_forced=True)
                 if target and not may_replace:
                     raise _error(errno.EEXIST)
@@ -221,16 +218,15 @@ class Kernel:
                 if target and target.node in self._ancestors(parent.node):
                     raise _error(errno.EINVAL)  # Linux says ENOTEMPTY, without asking the mount whether that is true.
                 if target is inode:  # The mount isn't asked.
-                    return not (S_ISDIR(inode.stat.mode) or inode.opens > releases)
+                    return
                 if target:
                     _require_kind(target, is_directory=S_ISDIR(inode.stat.mode))
                 old, new = (parent.node, leaf), (new_parent.node, new_leaf)
                 await self._ask(self.file_system.rename, process, *old, *new, may_replace=may_replace)
                 self._entries[new] = self._entries.pop(old, (inode, 0.0))
-                return True
 
         paths = path, new_path
-        return await self._resolving(process, attempt)
+        await self._resolving(process, attempt)
 
     async def list_directory(self, process: Process, path: bytes) -> tuple[Inode, list[bytes]]:
         """Return a directory and its names, which takes a request for every three."""
@@ -238,7 +234,7 @@ class Kernel:
         async def attempt(is_retry: bool) -> tuple[Inode, list[bytes]]:
             inode = await self._walk(process, path.split(b"/") if path else [], is_retry)
             _require_kind(inode, is_directory=True)
-            await self._stat(inode)
+            await self._stat(process, inode)
             handle = await self._ask(self.file_system.open_directory, process, inode.node)
             try:
                 return inode, [leaf async for leaf in leaves(inode, handle) if leaf not in (b".", b"..")]
@@ -276,7 +272,7 @@ class Kernel:
                     return await finish(self._enter(process, (parent.node, leaf), stat, next(self._ticks)), opened)
             if flags & os.O_EXCL:
                 raise _error(errno.EEXIST)
-            if not S_ISREG((await self._stat(inode := _existing(inode))).mode):
+            if not S_ISREG((await self._stat(process, inode := _existing(inode))).mode):
                 raise _error(errno.EISDIR)
             opened = await self._ask(self.file_system.open, process, inode.node, flags & ~os.O_CREAT)
             return await finish(inode, opened)
@@ -287,7 +283,6 @@ class Kernel:
                 self.drop_stat(inode.node)
             if flags & os.O_TRUNC or not opened.keeps_content:
                 await self._drop_page(inode)
-            inode.opens += 1
             self._in_use[file := OpenFile(process, inode, opened, flags)] = [inode]
             return file
 
@@ -300,7 +295,7 @@ class Kernel:
         inode, read = file.inode, partial(self._ask, self.file_system.read, file.opened.handle, 0, PAGE_BYTES)
         if file.opened.is_direct:
             return await read()
-        await self._stat(inode)
+        await self._stat(file.process, inode)
         async with inode.page_lock.held():
             if inode.page is None and inode.size:
                 changed, inode.page = inode.changed, await read()
@@ -313,7 +308,7 @@ class Kernel:
         inode, is_append = file.inode, bool(file.flags & os.O_APPEND)
         async with inode.lock.held():
             if not file.opened.is_direct:
-                await self._stat(inode)
+                await self._stat(file.process, inode)
             offset = inode.size if is_append else offset
             async with inode.page_lock.held():
                 page, inode.page = inode.page, None
@@ -350,7 +345,6 @@ class Kernel:
 
         async def release() -> None:
             await self._ask(self.file_system.release, file.opened.handle)
-            file.inode.releases += 1
             del self._in_use[file]
 
         try:
@@ -392,12 +386,12 @@ class Kernel:
     async def _parent(self, process: Process, path: bytes, is_retry: bool) -> tuple[Inode, bytes]:
         *leaves, leaf = path.split(b"/")
         _require_kind(parent := await self._walk(process, leaves, is_retry), is_directory=True)
-        await self._stat(parent)  # The kernel checks the mode of every directory on a path.
+        await self._stat(process, parent)  # The kernel checks the mode of every directory on a path.
         return parent, leaf
 
     async def _walk(self, process: Process, leaves: list[bytes], is_retry: bool) -> Inode:
         if not leaves:
-            await self._stat(self._inodes[ROOT])
+            await self._stat(process, self._inodes[ROOT])
             return self._inodes[ROOT]
         parent, leaf = await self._parent(process, b"/".join(leaves), is_retry)
         if inode := await self._revalidate(process, parent, leaf, is_forced=is_retry):
@@ -458,11 +452,11 @@ class Kernel:
         parent = next((name[0] for name, (inode, _) in self._entries.items() if inode.node == node), None)
         return [node] if parent is None else [node, *self._ancestors(parent)]
 
-    async def _stat(self, inode: Inode, *, is_forced: bool = False) -> Stat:
+    async def _stat(self, process: Process, inode: Inode, *, is_forced: bool = False) -> Stat:
         if inode.valid_until > self._driver.now() and not is_forced:
             return inode.stat._replace(size=inode.size)
         asked = next(self._ticks)
-        self._update(inode, stat := await self._ask(self.file_system.stat, inode.node), asked)
+        self._update(inode, stat := await self._ask(self.file_system.stat, process, inode.node), asked)
         return stat
 
     def _update(self, inode: Inode, stat: Stat, asked: int) -> None:

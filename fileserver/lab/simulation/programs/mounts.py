@@ -185,10 +185,7 @@ class CheckedProcess:
     async def rename(self, path: bytes, new_path: bytes, *, may_replace: bool = True) -> None:
         """Give something another path."""
         call, process = self._begin("rename", path, new_path, flags=0 if may_replace else os.O_EXCL)
-        if await self._result(self._kernel.rename(process, path, new_path, may_replace=may_replace), call):
-            self._checker.succeeds(call)
-        else:
-            self._checker.is_skipped(call)
+        await self._change(self._kernel.rename(process, path, new_path, may_replace=may_replace), call)
 
     async def list_directory(self, path: bytes) -> list[bytes]:
         """Return the names in a directory."""
