@@ -153,12 +153,16 @@ def check_version(version: int) -> int:
     return _not_negative(VERSION, whole_number("the version", version))
 
 
+class DateOfAge(datetime):
+    """A date that was counted back from this machine's clock, which may differ from the cluster's."""
+
+
 def check_when(at: When) -> int | datetime:
     """Return an instant as a version, or as a date with a time zone. A date without one is in local time."""
     if isinstance(at, timedelta):
         if at < timedelta():
             raise ValueError(f"an age can't be negative, as {at.total_seconds():g} s is")
-        return datetime.now(UTC) - min(at, timedelta(days=365_000))  # Dates begin with the year 1.
+        return DateOfAge.now(UTC) - min(at, timedelta(days=365_000))  # Dates begin with the year 1.
     if isinstance(at, datetime):
         return at.astimezone() if at.utcoffset() is None else at
     if isinstance(at, bool) or not hasattr(at, "__index__"):

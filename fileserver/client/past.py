@@ -8,16 +8,17 @@ from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple, Protocol
 
-from fileserver.client.arguments import When, check_when
+from fileserver.client.arguments import DateOfAge, When, check_when
 from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in
 from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError, UnknownPastError
 from fileserver.client.results import Instant
-from fileserver.model.answers import FoundInstant
+from fileserver.model.answers import FoundInstant, Status
 from fileserver.model.commands import SetRule
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import FindInstant, Info, ListFiles, ListRules
+from fileserver.model.queries import FindInstant, GetStatus, Info, ListFiles, ListRules
+from fileserver.model.skew import TOLERANCE_US
 from fileserver.model.values import replace
 from fileserver.protocol.details import date_of
 from fileserver.protocol.requests import Request
@@ -69,7 +70,18 @@ async def version_at(session: Caller, name: Name, at: When, *, is_prefix: bool) 
     return when if isinstance(when, int) else (await find_instant(session, name, when, is_prefix=is_prefix)).version
 
 
+async def _own_skew(session: Caller) -> timedelta:
+    """Return how far this machine's clock is ahead of the cluster's date, if it is clearly wrong."""
+    before = datetime.now(UTC)
+    text = expect(Status, await session.call(GetStatus())).values.get("date")  # Release 0.4.0 has none.
+    after, tolerance = datetime.now(UTC), timedelta(microseconds=TOLERANCE_US)
+    date = datetime.fromisoformat(text) if isinstance(text, str) else after
+    return timedelta() if before - tolerance <= date <= after + tolerance else after - date
+
+
 async def _ask(session: Caller, name: Name, when: int | datetime, *, is_prefix: bool, partly: bool = False) -> Instant:
+    if isinstance(when, DateOfAge):
+        when -= await _own_skew(session)
     number = when if isinstance(when, int) else max((when - _EPOCH) // timedelta(microseconds=1), 0)
     query = FindInstant(Partly(number) if partly else number, isinstance(when, datetime), is_prefix, name)
     found = expect(FoundInstant, await session.call(query))

@@ -3,12 +3,14 @@
 import json
 import time
 from contextlib import ExitStack, closing
-from datetime import datetime
+from datetime import datetime, timedelta
 
 import pytest
 
+from fileserver.client import AsyncClient, NoSuchFileError, UnknownPastError
 from fileserver.lab.torture.preload import Controls, build_library
-from tests.support.clusters import NOT_FORKED, eventually, run_program
+from tests.support.clusters import eventually, run_program
+from tests.support.forks import NOT_FORKED
 from tests.support.line_client import connected
 
 ERROR_SECONDS = 60 * 86400
@@ -41,6 +43,18 @@ async def check_dates_and_rules(cluster, folder):
         await client.ask(b"write b/z 0\r\n\r\n")
         await eventually("the rule deletes what is due", has_searched)
         assert (await client.ask(b"list b/%b/\r\n" % folder)).count(folder) == len(cluster.running)
+
+
+async def test_an_age_counts_back_from_the_date_of_the_cluster(make_cluster, clocks):
+    cluster = make_cluster(1)
+    clocks[1].set_clock(-ERROR_SECONDS * 10**6)
+    cluster.variables = NOT_FORKED | clocks[1].environment()
+    await cluster.start()
+    async with AsyncClient(f"127.0.0.1:{cluster.port(1)}") as client:
+        await client.keep("b/")
+        await client.write("b/k", "new")
+        with pytest.raises((NoSuchFileError, UnknownPastError)):
+            await client.read("b/k", at=timedelta(hours=1))
 
 
 @pytest.mark.slow
