@@ -226,6 +226,19 @@ tests:
             exp_annotations:
               summary: A certificate of a expires in 10d 0h 0m 0s.
 
+  - name: one clock is behind
+    interval: 15s
+    input_series:
+      - {series: 'quintet_clock_skew_seconds{job="quintet", instance="a"}', values: -90x40}
+      - {series: 'quintet_clock_skew_seconds{job="quintet", instance="b"}', values: 1x40}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: QuintetClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet, instance: a}
+            exp_annotations:
+              summary: The clock of a differs from the cluster's date.
+
   - name: damage is repaired on one server, and lasts on another
     interval: 15s
     input_series:

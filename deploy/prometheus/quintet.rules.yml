@@ -24,6 +24,13 @@ groups:
         annotations:
           summary: Changes are refused, because disks or the memory of a server are full.
 
+      - alert: QuintetClockSkew
+        expr: abs(quintet_clock_skew_seconds) > 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster's date."
+
       - alert: QuintetServerDown
         expr: up{job="quintet"} == 0
         for: 1m
