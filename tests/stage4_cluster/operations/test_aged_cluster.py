@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import shutil
 import ssl
-from contextlib import AsyncExitStack, closing
+from contextlib import closing
 from http.client import HTTPSConnection
 from pathlib import Path
 
@@ -198,13 +198,12 @@ async def test_stopping_all_servers(aged: AgedCluster, server: int) -> None:
 
 async def test_an_admin_can_stop_the_last_server_too(aged: AgedCluster) -> None:
     """That server needs the others to check the permission, although they have been told to stop."""
-    async with AsyncExitStack() as stack:
-        clients = [await stack.enter_async_context(connected(aged.port(each), tls=aged.tls)) for each in MEMBERS]
-        for client in clients:
-            assert await client.ask(f"auth root {aged.token}\r\n".encode()) == b"OK\r\n"
-        for client in clients:
-            assert await client.ask(b"stop\r\n") == b"OK\r\n"
-            await trio.sleep(0.1)  # As between distant machines.
+    leader = await aged.leader()
+    for server in (*others(leader), leader):
+        async with connected(aged.port(server), tls=aged.tls) as client:
+            await client.send(f"auth root {aged.token}\r\nstop\r\n".encode())
+            assert await client.replies(2) == [b"OK\r\n"] * 2
+        await trio.sleep(0.2)  # As between distant machines.
     assert [await aged.exit_status(each) for each in MEMBERS] == [0, 0, 0]
     await aged.start(*MEMBERS)
 
