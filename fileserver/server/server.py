@@ -135,14 +135,13 @@ async def serve(
         listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 
         stopped_by_client = trio.Event()
-        memcached = partial(MemcachedConversation, allow_flush=config.allow_flush, now=backend.date.read_seconds)
         clients = ClientLoop(
             service,
             listeners["client"],
             loop,
             _limits(config),
             partial(_stop_for_client, directory, stopped_by_client, stop_requested),
-            {memcached: listeners["memcached"]},
+            {_memcached(config, backend): listeners["memcached"]},
             {
                 listener.fileno(): tls
                 for port, tls in encryption.ports.items()
@@ -314,6 +313,10 @@ def _transport(
 
 def _link_address(address: Address) -> links.Address:
     return links.Address(address.host, address.port)
+
+
+def _memcached(config: ClusterConfig, backend: ClusterBackend) -> partial[MemcachedConversation]:
+    return partial(MemcachedConversation, allow_flush=config.allow_flush, now=backend.date.read_seconds)
 
 
 def _limits(config: ClusterConfig) -> Limits:

@@ -13,3 +13,4 @@ class DateReport:
     """By the sender's own clock."""
     agreed_us: int
     """By the clocks of the majority; 0 if the sender doesn't hear a majority."""
+    wants_answer: bool = False

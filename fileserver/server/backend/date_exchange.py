@@ -47,13 +47,14 @@ class DateExchange:
         return self._date.update(raft.server_id, raft.configuration.electors, raft.leader_id)
 
     async def run(self, say: Say) -> None:
-        """Report regularly, until cancelled."""
+        """Ask for the reports that are needed, until cancelled."""
         raft, was_wrong = self._node.raft, False
         while True:
             await self._runtime.sleep(REPORT_US)
-            report = self.update()
+            own = self.update()
             for server_id in sorted(raft.configuration.members - {raft.server_id}):
-                self._send(server_id, report)
+                if self._date.needs_report(server_id):
+                    self._send(server_id, DateReport(own.own_us, own.agreed_us, wants_answer=True))
             why = describe_skew(self._date.skew_us() / MICROSECONDS)
             if why and not was_wrong:
                 say("clock skew", why=f"this server's clock is {why}")
@@ -67,4 +68,6 @@ class DateExchange:
 
     def _receive(self, server_id: int, report: DateReport) -> None:
         self._date.hear(server_id, report)
-        self.update()
+        own = self.update()
+        if report.wants_answer:
+            self._send(server_id, own)

@@ -26,7 +26,10 @@ from fileserver.store.date_table import PROBATION_US
 from fileserver.store.store import Store
 from raftnode.network.date_report import DateReport
 
+REFRESH_US: Final = 300_000_000
+"""How often clocks that agree are compared. Even a poor one drifts by far less than the tolerance in this time."""
 REPORT_LIFE_US: Final = 10_000_000
+"""How long a report counts once it needs a refresh."""
 
 
 def _agree(one_us: int, other_us: int | None) -> bool:
@@ -46,6 +49,10 @@ class _Jump(NamedTuple):
 class _Heard(NamedTuple):
     at_us: int
     report: DateReport
+
+    def refresh_us(self, offset_us: int) -> int:
+        """Return when to ask again. A report that differs from the own offset may just have been delayed."""
+        return self.at_us + (REFRESH_US if _agree(self.report.own_us - self.at_us, offset_us) else 0)
 
 
 @attrs.define
@@ -88,6 +95,7 @@ class ClusterDate:
         self._heard: Final[dict[int, _Heard]] = {}
         self._certain_us: int | None = None
         """The last offset about which the voters left no doubt."""
+        self._has_doubts = True
         self.is_known = False
         """Whether the date rests on more than this server's own clock, where there are others."""
 
@@ -120,6 +128,11 @@ class ClusterDate:
         """Note another server's report for the next `update`."""
         self._heard[server_id] = _Heard(self._now_us(), report)
 
+    def needs_report(self, server_id: int) -> bool:
+        """Return whether to ask a server for a report. While all clocks agree, that is rare."""
+        heard = self._heard.get(server_id)
+        return self._has_doubts or heard is None or self._now_us() >= heard.refresh_us(self._offset_us)
+
     def update(self, server_id: int = 1, voters: Collection[int] = (1,), leader_id: int | None = None) -> DateReport:
         """Compare the clocks, and return the report for the others. The defaults are for a standalone server."""
         now_us = self._now_us()
@@ -132,7 +145,7 @@ class ClusterDate:
             is_confirmed=_agree(wall_us, self._certain_us),
             may_be_correction=is_young and wall_us >= logged_us - TOLERANCE_US,
         )
-        heard = {server: each for server, each in self._heard.items() if now_us < each.at_us + REPORT_LIFE_US}
+        heard = {server: it for server, it in self._heard.items() if now_us < it.refresh_us(own_us) + REPORT_LIFE_US}
         offsets = {server: report.own_us - at_us for server, (at_us, report) in heard.items()} | {server_id: own_us}
         agreed_us = self._median([offsets[each] for each in voters if each in offsets], len(voters), logged_us)
         if agreed_us is not None:
@@ -142,8 +155,9 @@ class ClusterDate:
         elif self._store.cluster_version < VERSION_4:  # Earlier releases send no reports.
             self._choose(own_us, now_us)
             self.is_known = False
-        is_behind_log = is_young and self._chosen_us < logged_us - TOLERANCE_US
-        self._offset_us = logged_us if is_behind_log else self._chosen_us
+        is_behind_log = self._chosen_us < logged_us - TOLERANCE_US
+        self._offset_us = logged_us if is_behind_log and is_young else self._chosen_us
+        self._has_doubts = is_behind_log or not _agree(wall_us, agreed_us)
         return DateReport(_valid(now_us + own_us), 0 if agreed_us is None else _valid(now_us + self._offset_us))
 
     def _median(self, offsets: list[int], voters: int, logged_us: int) -> int | None:

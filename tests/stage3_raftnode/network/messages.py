@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftnode.attachments import ApplicationMessage
 from raftnode.network.codec import PeerMessage
+from raftnode.network.date_report import DateReport
 from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface.messages import (
     AppendEntries,
@@ -39,6 +40,7 @@ MESSAGES: list[PeerMessage] = [
     ReadIndex(7, 31),
     ReadIndexResult(7, 31, 100),
     ReadIndexResult(7, 31, 0),
+    DateReport(1_800_000_000_000_000, 0, wants_answer=True),
     ApplicationMessage(3, ()),
     ApplicationMessage(3, (b"head", b"", b"block")),
     Proposals(()),

@@ -556,14 +556,14 @@ class SimulatedServer:
         """Return the wall clock for this boot. It is only wrong where the product promises to notice that."""
         environment = self.environment
 
-        def has_date() -> bool:
-            return self.store.dates.date_us > 0
+        def may_jump() -> bool:
+            return self.store.dates.date_us > 0 and bool(environment.options.faults or environment.load.keepers)
 
         # Runs without faults are scenarios, which may change the members by themselves.
         faults, model = {*environment.options.faults}, environment.consistency.model
         keeps_members = bool(faults) and not faults & {FaultKind.MEMBERS, FaultKind.RECOVERY}
         is_outvoted = keeps_members and environment.options.servers >= 3 and model.date_offset_us is not None
-        return environment.wall_clocks.boot(self.server_id, is_outvoted=is_outvoted, may_jump=has_date)
+        return environment.wall_clocks.boot(self.server_id, is_outvoted=is_outvoted, may_jump=may_jump)
 
     async def _stop_if_different(self) -> None:
         await self.backend.comparison.differs.wait()
