@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from fileserver.client.errors import GoneError, NoSuchFileError
-from fileserver.client.session import expect
+from fileserver.client.session import Reply, expect
 from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.errors import NOT_FOUND
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
@@ -13,7 +13,7 @@ from fileserver.model.queries import Info
 
 
 async def purge_fully(
-    command: Purge, ask: Callable[[Info], Awaitable[object]], change: Callable[[Purge], Awaitable[object]]
+    command: Purge, ask: Callable[[Info], Awaitable[object]], change: Callable[[Purge], Awaitable[Reply]]
 ) -> int:
     """Repeat a purge until nothing is left, and return the count. Raises NoSuchFileError for a wrong version.
 

@@ -31,6 +31,7 @@ from fileserver.model.commands import (
     ImportVersion,
     Increment,
     MarkDeleted,
+    NoteErased,
     Patch,
     Prepend,
     Proposal,
@@ -136,6 +137,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (_KEEP, write(b"a", b"new"), *map(propose, (Revert(b"a", 1), CopyVersion(b"a", 4, b"b"), RevertAll(b"", 4)))),
     (_KEEP, append(b"a", b"z"), delete(b"a"), *map(propose, (MarkDeleted(b"a"), DeleteVersion(b"a", 6), Purge(b"a")))),
     (_KEEP, delete(b"a"), *map(propose, (DeleteVersion(b"a", 5), SetRule(b"a", 2, 1, 1), Purge(b"", 1, True)))),
+    (append(b"a", b"z"), delete(b"a"), *map(propose, (Purge(b"a", 1), Purge(b"a"), NoteErased(1, 1)))),
     (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
     (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),
     (

@@ -97,3 +97,11 @@ def test_snapshots_say_which_servers_have_yet_to_erase():
     client.backend.apply(NoteErased(1, 2), NoteErased(1, 1), NoteErased(2, 1), NoteErased(3, 9))
     purges = restored(client.backend.store.snapshot()).purges
     assert (purges.count, purges.erased) == (2, {1: 2, 2: 1})
+
+
+def test_the_last_of_several_rounds_purges_the_history():
+    client = Client()
+    client.asks(LEAK + CLEAN + b"keep 1 0 0 s/\n")
+    client.backend.apply(*[Write(b"s/a", b"")] * 500)
+    assert client.asks(b"purge * 0 s/a\n" * 2) == b"OK 500\r\nOK 0\r\n"
+    assert SECRET not in saved(client)
