@@ -246,6 +246,10 @@ class ConsistencyChecker:
         """Return the names of the mounts that have a living lease."""
         return {name for lease, name in self._lessees.items() if lease in self.model.leases.leases}
 
+    def losses_of(self, mount: str) -> int:
+        """Count how often a mount has resumed its lease without getting all claims back."""
+        return sum(self._lessees.get(lease) == mount for lease in self.model.leases.incomplete)
+
     def distrust_clocks(self) -> None:
         """Allow files to expire early from now on: a server's clock is wrong."""
         self.clocks_are_true = False

@@ -32,6 +32,10 @@ class LeasesModel:
         self.contacts: dict[bytes, tuple[bytes, int]] = {}
         """For each lease that can be resumed: its user, and the version after its last use."""
         self._expired_claims: dict[tuple[int, bytes], ClaimState] = {}
+        self._overruled: set[bytes] = set()
+        """The expired leases that have lost a claim to another lease."""
+        self.incomplete: list[bytes] = []
+        """The leases that have resumed another one without getting all its claims."""
 
     def advance(self, clock_us: int) -> None:
         """End the leases that are due, with their claims."""
@@ -67,6 +71,8 @@ class LeasesModel:
             for key, claim in self._expired_claims.items()
             if (versions[key[0]] <= max(contact, command.version) if key[0] in versions else claim.is_orphan)
         }
+        if command.former in self._overruled | {lease for _, lease in self._expired_claims.keys() - intact}:
+            self.incomplete.append(command.lease)
         self.set_lease(SetLease(b"", command.former, 0, False), user, clock_us, version)
         self.set_lease(SetLease(b"", command.lease, command.seconds, True), user, clock_us, version)
         self.claims |= {(key[0], command.lease): claim for key, claim in intact.items() if key[1] == command.former}
@@ -107,6 +113,7 @@ class LeasesModel:
                 return LOCKED
             for key in rivals:
                 del self._expired_claims[key]
+                self._overruled.add(key[1])
         self.claims[own] = ClaimState(spans, is_orphan)
         if not spans:
             del self.claims[own]

@@ -62,6 +62,8 @@ class Holder:
     file: int
     lock: FileLock
     asked: int
+    losses: int
+    """How often its mount had lost claims when it asked."""
     granted: int = 0
     """Like ``asked``, a position in the order of all events."""
     is_superseded: bool = False
@@ -397,20 +399,23 @@ class MountChecker:
 
     def wants(self, mount: str, file: int, lock: FileLock) -> Holder:
         """Note that a process asks for a lock."""
-        return Holder(mount, file, lock, next(self._numbers))
+        return Holder(mount, file, lock, next(self._numbers), self._consistency.losses_of(mount))
 
     def holds(self, holder: Holder) -> int:
         """Check a process that has got its lock, and return the state that it has to see."""
         self.now()
-        leased = self._consistency.lessees()
         for other, holds in self._holders.items():
             if other.excludes(holder):
-                is_lost = other.mount != holder.mount and not {other.mount, holder.mount} <= leased
+                is_lost = other.mount != holder.mount and any(map(self._may_have_lost, (other, holder)))
                 self._demand(is_lost or not holds, "two processes hold a lock", other, holder)
                 other.is_superseded |= other.mount != holder.mount and other.granted < holder.asked
         holder.granted, self._holders[holder] = next(self._numbers), True
         earlier = [it for it in self._writes.values() if it.holder and it.holder.excludes(holder)]
         return max((it.until or 0 for it in earlier if it.number < holder.asked), default=0)
+
+    def _may_have_lost(self, holder: Holder) -> bool:
+        consistency = self._consistency
+        return holder.mount not in consistency.lessees() or consistency.losses_of(holder.mount) > holder.losses
 
     def releases(self, holder: Holder) -> None:
         """Note that a process begins to release its lock."""
