@@ -7,6 +7,7 @@ import json
 import time
 from pathlib import Path
 
+import attrs
 import pytest
 import trio
 
@@ -178,6 +179,8 @@ async def test_the_kept_versions_of_release_0_4_open(
     expected = past_of(cluster)
     command = program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "backup")
     await trio.run_process(command, env=program_environment(release_0_4), capture_stdout=True)
+    assert run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "newer").returncode == 0
+    assert (tmp_path / "newer").read_bytes().startswith(b"quintet backup 3\n")
     cluster.checkout = ROOT
     for _ in range(2):  # The second start finds the raised cluster version.
         await cluster.stop(1)
@@ -188,4 +191,8 @@ async def test_the_kept_versions_of_release_0_4_open(
     await restored.start()
     done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
     assert done.returncode == 0, done.stderr
-    assert past_of(restored) == expected
+    rules, *versions = past_of(restored)
+    assert versions == expected[1:]
+    for rule, old in zip(rules, expected[0], strict=True):  # Restored blobs have no unused parts to charge.
+        assert attrs.evolve(rule, kept_bytes=old.kept_bytes) == old
+        assert 0 <= old.kept_bytes - rule.kept_bytes < 100
