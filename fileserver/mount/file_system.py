@@ -27,7 +27,7 @@ from typing import Final
 import attrs
 
 from fileserver.client.errors import BadRequestError, DeniedError, NoSuchFileError
-from fileserver.client.past import find_instant
+from fileserver.client.past import find_instant, skipping_notes
 from fileserver.client.session import Session, Task, expect, files_in
 from fileserver.model.answers import Status
 from fileserver.model.commands import DECLARATIONS, Proposal, SetLease
@@ -119,7 +119,11 @@ class FileSystem:
         if not isinstance(version := status.get("cluster_version"), int) or version < DECLARATIONS[SetLease].since:
             await session.call(Proposal((SetLease(folder, b"-", 0, False),)))  # The refusal names the old servers.
         if self._options.at is not None:
-            self._remote.at = At((await find_instant(session, folder, self._options.at, is_prefix=True)).version)
+            skips = self._remote.skips_unknown = self._options.skips_unknown
+            instant = await find_instant(session, folder, self._options.at, is_prefix=True, partly=skips)
+            self._remote.at = At(instant.version)
+            for note in skipping_notes(instant.unknown):
+                self._options.report(note)
             return
         with suppress(DeniedError):
             await session.call(MayWrite(folder or name_of(b"\0")))  # Only a permission for all files covers that name.

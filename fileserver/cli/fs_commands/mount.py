@@ -20,7 +20,7 @@ import click
 from fileserver.cli.common import PathOption, check_directory, discard_output, fail, warn
 from fileserver.cli.fs_commands.connection import client_options
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
-from fileserver.cli.fs_commands.instants import AT
+from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
 from fileserver.cli.terminal import one_line
 from fileserver.client.errors import OutcomeUnknownError
 from fileserver.client.options import Options as ClientOptions
@@ -37,6 +37,7 @@ _DISK_TEMPORARY: Final = "/var/tmp"
 @click.option("--read-only", is_flag=True, help="Refuse all changes.")
 @click.option("--allow-other", is_flag=True, help="Let other users of this machine in, as the files' modes allow.")
 @AT
+@SKIP_UNKNOWN
 @click.option(
     "--spool",
     type=PathOption(path_type=Path),
@@ -50,6 +51,7 @@ def mount(
     read_only: bool,
     allow_other: bool,
     at: int | datetime | None,
+    skips_unknown: bool,
     spool: Path | None,
 ) -> None:
     """Show a folder as a directory.
@@ -73,6 +75,7 @@ def mount(
             folder=os.fsencode(folder and f"{folder}/"),
             is_read_only=read_only or at is not None,
             at=at,
+            skips_unknown=skips_unknown,
             uid=os.getuid(),
             gid=os.getgid(),
             allows_others=allow_other,

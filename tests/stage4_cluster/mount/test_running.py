@@ -256,6 +256,14 @@ def test_read_only_mounts_show_the_present_or_the_past(make_mount: MakeMount, cl
         assert error_number(root / "file", "a") == error_number(root / "other", "w") == errno.EROFS
 
 
+def test_a_mount_of_the_past_can_skip_unknown_files(make_mount: MakeMount, client: Client, folder: str) -> None:
+    client.keep(folder, versions=1)
+    versions = [client.write(f"{folder}sub/{name}", name) for name in ("quiet", "busy", "busy", "busy")]
+    root = make_mount("--at", str(versions[1]), "--skip-unknown", folder).ready().path
+    assert [path.read_bytes() for path in (root / "sub").iterdir()] == [b"quiet"]
+    assert error_number(root / "sub/busy", "r") == errno.ENOENT
+
+
 def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
     with testing.cluster(tls=True) as cluster:
 
