@@ -29,9 +29,10 @@ from fileserver.backup.batches import Change, Sender, cluster_version_of, naming
 from fileserver.backup.dumps import Dump, Interrupted, dump_in
 from fileserver.backup.progress import Progress
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
-from fileserver.client.session import run
+from fileserver.client.session import expect, run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, Proposal, SetRule
 from fileserver.model.files import File, Name, without_origin
+from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
@@ -183,7 +184,7 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
         base = backup.version
     try:
         with naming("restore"):
-            run(client.session.call_idempotent([BeginImport(name, base)]))
+            resumed_at = expect(int, run(client.session.call_idempotent([BeginImport(name, base)])))
             # Files may expire during the restore. The limits come at the end, with the other settings.
             if rules := [SetRule(it.prefix, int(it.state)) for it in backup.settings.rule_set.rules if it.state]:
                 run(client.session.call_idempotent(rules))
@@ -193,7 +194,7 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
             _send_files(Sender(client, progress), read, partial(_imports, cluster_version=version, is_wanted=is_wanted))
         files, versions = _missing(client, backup.tally)
         backup = _without_passed_dates(backup, time.time_ns() // 1000)
-        _end(client, name, backup.settings)
+        _end(client, name, _with_jump(backup, resumed_at, cluster_version))
     except (NoSuchFileError, VersionError) as error:
         raise NotEmpty from error
     lost_versions = *backup.lost_versions, *orphans
@@ -245,6 +246,15 @@ def _missing(client: Client, tally: Tally) -> tuple[int, int]:
     while any(missing := tally.missing_in(status_of(client))) and driver.now() < deadline:
         run(driver.sleep(_POLL_SECONDS))
     return missing
+
+
+def _with_jump(backup: Backup, resumed_at: int, cluster_version: Callable[[], int]) -> ClusterSettings:
+    """Return the settings with the versions that the restore skips, so that none of them passes for an instant."""
+    rule_set = backup.settings.rule_set
+    gaps = [*rule_set.rule_gaps, skipped_between(backup.version, resumed_at)]
+    if not rule_set.rules or cluster_version() < VERSION_4:
+        gaps = [(prefix, gap) for prefix, gap in gaps if prefix != SKIPPED]
+    return attrs.evolve(backup.settings, rule_set=attrs.evolve(rule_set, rule_gaps=gaps))
 
 
 def _end(client: Client, name: bytes, settings: ClusterSettings) -> None:

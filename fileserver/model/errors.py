@@ -66,6 +66,9 @@ class Reason(Enum):
     BAD_VERSION = "this isn't a kept version as a backup has it"
     IS_CURRENT = "this is the current version, which can't be purged: replace or delete the file first"
     TOO_MANY_CHANGED = "more than {} files have changed since then: revert in parts, as bin/fs revert -r does"
+    SKIPPED_VERSION = (
+        "there never was a version {}, since a restore skipped it; write a date with dashes, or @ before a Unix time"
+    )
     FUTURE_VERSION = "there is no such version yet; the last one is {}"
     BAD_KEY = "a key has 16 to 128 printable ASCII characters, and the user anyone can't have one"
     BAD_USER = "these aren't the settings of a user, or the name is reserved"

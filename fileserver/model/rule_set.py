@@ -7,7 +7,7 @@ There are six kinds of line::
     restored <date> <bucket>/
     bucket <bucket>/ <settings as JSON>
     gap <start: version> <date> <end: version> <date> <name>
-    gaps <start: version> <date> <end: version> <date> <prefix of a rule>
+    gaps <start: version> <date> <end: version> <date> <prefix of a rule, or `SKIPPED`>
 """
 
 from __future__ import annotations
@@ -24,6 +24,16 @@ from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.values import frozen
 
 RULE_SET_WORDS: Final = (b"keep", b"lifecycle", b"bucket", b"gap", b"gaps")
+SKIPPED: Final = b"skipped versions"
+"""In place of a prefix, marks the versions that a restore or a recovery has skipped. No real prefix has a space.
+
+A new kind of line would keep release 0.4.0 from making backups.
+"""
+
+
+def skipped_between(before: int, after: int) -> tuple[Name, Gap]:
+    """Return the entry of `RuleSet.rule_gaps` for a jump from one version to another. No date falls into its gap."""
+    return SKIPPED, Gap(Instant(before + 1, VERSION_MAX), Instant(after, VERSION_MAX))
 
 
 @frozen

@@ -338,10 +338,8 @@ class Changes:
         """Return the files with a prefix that were different at a version, as they were then."""
         self._authorize(prefix, self.rights.write)
         past = Past(self._state)
-        if at > self._state.version:
-            raise Refused(Invalid(Reason.FUTURE_VERSION, (self._state.version,)))
-        if gone := past.unknown((prefix,), at):
-            raise Refused(gone)
+        if error := past.nonexistent(at) or past.unknown((prefix,), at):
+            raise Refused(error)
         if (files := past.differences(prefix, at, BY_PREFIX_FILES_MAX)) is None:
             raise Refused(Invalid(Reason.TOO_MANY_CHANGED, (BY_PREFIX_FILES_MAX,)))
         return files

@@ -39,6 +39,7 @@ from fileserver.model.events import EventKind
 from fileserver.model.files import DATE_US_MAX, File, Name, deadline_after
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
+from fileserver.model.rule_set import RuleSet, skipped_between
 from fileserver.model.versions import (
     BLOBS_SINCE,
     REAL_FILES_SINCE,
@@ -209,7 +210,9 @@ class Store(State):
     def skip_versions(self, date_us: int = 0) -> None:
         """Skip the versions that others may have given out, and begin a new history. 0 is an unknown date."""
         self.purges.finish(self.history)
-        self.version = last_skipped_version(self.version, date_us)
+        before, self.version = self.version, last_skipped_version(self.version, date_us)
+        if self.cluster_version >= VERSION_4:
+            self.kept.rules.load(RuleSet(rule_gaps=[skipped_between(before, self.version)]))
         self.history.restart(self.version + 1)
         for lease in [*self.locks.leases]:  # The skipped changes may have given the locks to others.
             self.locks.remove_lease(lease)

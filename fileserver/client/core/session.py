@@ -105,16 +105,17 @@ class Session:
                 raise error
             await self._pause_after(error, retries)
 
-    async def call_idempotent(self, commands: Sequence[Command]) -> None:
+    async def call_idempotent(self, commands: Sequence[Command]) -> Reply:
         """Make many changes in order, without waiting for each reply. Raises ClientError for the first that fails.
 
         The changes get no identity, and all are sent again if one gets no reply. So each must be idempotent.
+        Only for a single change is the result its reply.
         """
         call = Call(Proposal((commands[0],)))
         call.needs_identity = False
         if len(commands) > 1:  # A `Call` for each would make a restore a quarter slower.
             call.is_long, call.transfer = True, partial(_send_all, call, commands, self.name)
-        await self.perform(call)
+        return await self.perform(call)
 
     async def download(self, query: Query) -> Download:
         """Begin to receive a reply that may be large or endless, on a connection of its own. Close the result.

@@ -28,6 +28,7 @@ _log: Final = logging.getLogger(__name__)
 _RETRY: Final = {"Retry-After": "1"}
 _PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _STATUS_OF_REASONS: Final = {
+    errors.Reason.SKIPPED_VERSION: HTTPStatus.NOT_FOUND,
     errors.Reason.FUTURE_VERSION: HTTPStatus.NOT_FOUND,
     errors.Reason.IS_CURRENT: HTTPStatus.CONFLICT,
     errors.Reason.TOO_LARGE: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,

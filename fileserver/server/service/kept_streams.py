@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
-from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
+from fileserver.model.errors import NOT_FOUND, Error, Gone
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Partly, Version, VersionKind
 from fileserver.model.names import path_of
@@ -77,8 +77,8 @@ class KeptStreams:
         """List files as they were at a version."""
         store, past = self._store, Past(self._store)
         at = when.when if isinstance(when, Partly) else when
-        if at > store.version:
-            return Invalid(Reason.FUTURE_VERSION, (store.version,))
+        if error := past.nonexistent(at):
+            return error
         left = VERSION_MAX if query.limit is None else query.limit
         start: bytes | None = b"" if query.start == query.prefix else path_of(query.start)
         while start is not None:
@@ -97,8 +97,8 @@ class KeptStreams:
         """Find the last change up to a version or a date."""
         store, past = self._store, Past(self._store)
         when, is_date = query.when.when if isinstance(query.when, Partly) else query.when, query.is_date
-        if not is_date and when > store.version:
-            return Invalid(Reason.FUTURE_VERSION, (store.version,))
+        if not is_date and (error := past.nonexistent(when)):
+            return error
         if isinstance(query.when, Partly) and query.is_prefix:
             return (yield from self._partly_known(when, is_date=is_date))
         gaps = past.gaps(self._prefixes, is_prefix=query.is_prefix)

@@ -291,8 +291,8 @@ class Reader:
 
     def _read_past(self, name: Name, version: int | At) -> Contents | Error:
         if isinstance(version, At):
-            if version.version > self._store.version:
-                return Invalid(Reason.FUTURE_VERSION, (self._store.version,))
+            if error := self._past.nonexistent(version.version):
+                return error
             found = self._past.file(name, version.version)
             return Contents(found, self._backend.clock_us()) if isinstance(found, File) else found or NOT_FOUND
         if file := self._past.version(name, version):

@@ -10,7 +10,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.errors import Gone
+from fileserver.model.errors import Gone, Invalid, Reason
 from fileserver.model.files import FOLDER, File, Name, without_origin
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
 from fileserver.model.names import path_of, path_ranges
@@ -40,6 +40,12 @@ class Past:
     """The past of one store."""
 
     _state: State
+
+    def nonexistent(self, at: int) -> Invalid | None:
+        """Return an error if the cluster has never been at a version. Such a number may be meant as a date."""
+        if at > self._state.version:
+            return Invalid(Reason.FUTURE_VERSION, (self._state.version,))
+        return Invalid(Reason.SKIPPED_VERSION, (at,)) if self._state.kept.rules.is_skipped(at) else None
 
     def gaps(self, names: Iterable[Name], *, is_prefix: bool = True) -> list[Gap] | None:
         """Return when any of these files or prefixes isn't known; None if one has no rule."""

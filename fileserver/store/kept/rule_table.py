@@ -20,7 +20,7 @@ from sortedcontainers import SortedList
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.rule_set import RuleSet
+from fileserver.model.rule_set import SKIPPED, RuleSet
 from fileserver.model.s3.buckets import bucket_of
 
 NAMES_WITH_GAPS_MAX: Final = 1000
@@ -79,7 +79,10 @@ class RuleTable:
         for bucket, rules in rule_set.lifecycles.items():
             self.lifecycles[bucket] = (*self.lifecycles.get(bucket, ()), *rules)
         for prefix, gap in rule_set.rule_gaps:
-            self._add_to_rule(prefix, (gap,))
+            if prefix != SKIPPED:
+                self._add_to_rule(prefix, (gap,))
+            elif self.by_prefix:  # A later rule knows no earlier version anyway.
+                self._rule_gaps[SKIPPED] = *self._rule_gaps.get(SKIPPED, ()), gap
         for name, gap in rule_set.gaps:
             self.add_gap(name, gap)
 
@@ -144,6 +147,7 @@ class RuleTable:
             self.by_prefix[parent.prefix] = parent._replace(known_since=parent.known_since.at_least(rule.known_since))
         if not self.by_prefix:
             self._gaps.clear()
+            self._rule_gaps.clear()
 
     def _add_root(self, prefix: Name) -> None:
         roots = self._roots
@@ -165,6 +169,10 @@ class RuleTable:
         if is_prefix:
             return [gap for _, gap in (*self.nameless_gaps(name), *self.named_gaps(name))]
         return [*self._inherited_gaps(name), *self._gaps.get(name, ())]
+
+    def is_skipped(self, version: int) -> bool:
+        """Return whether a restore or a recovery has jumped over a version."""
+        return any(start.version <= version < end.version for start, end in self._rule_gaps.get(SKIPPED, ()))
 
     def named_gaps(self, prefix: Name) -> list[tuple[Name, Gap]]:
         """Return the gaps of single files with a prefix."""

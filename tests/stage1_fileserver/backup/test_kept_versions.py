@@ -12,7 +12,7 @@ import pytest
 from fileserver.backup.batches import status_of
 from fileserver.backup.restoring import check, restore
 from fileserver.backup.saving import save
-from fileserver.client import Client
+from fileserver.client import BadRequestError, Client
 from fileserver.client.session import rule_set_in, run, versions_in
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import At
@@ -138,3 +138,19 @@ def test_copy_says_that_it_leaves_rules_behind():
         client.keep("s/")
         ruled, plain = (run_program("fs", "--servers", str(address), "copy", it, "--to", str(target)) for it in "st")
     assert (ruled.returncode, "rules, kept versions" in ruled.stderr, plain.stderr) == (0, True, "")
+
+
+def test_the_versions_that_restores_skip_are_no_instants():
+    file, versions = BytesIO(), []
+    for _ in range(3):
+        with standalone_server() as address, Client([address]) as client:
+            if versions:
+                restore(client, BytesIO(file.getvalue()), Count())
+            client.keep("s/")
+            for at in [20261228, 1_798_000_000, *(each + 1 for each in versions)] if versions else ():
+                for ask in client.revert_all, client.list, client.read:
+                    with pytest.raises(BadRequestError, match=f"there never was a version {at}"):
+                        ask("s/a", at=at)
+            versions.append(client.write("s/a", b""))
+            assert [client.read("s/a", at=each).version for each in versions] == versions
+            save(client, file := BytesIO(), Count())

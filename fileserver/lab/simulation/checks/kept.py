@@ -87,6 +87,9 @@ class KeptModel:
     purged: frozenset[int] = frozenset()
     """What admins have removed. The history mustn't reveal it either."""
 
+    skipped: tuple[range, ...] = ()
+    """The versions that a new cluster has jumped over while there were rules."""
+
     def copy(self) -> KeptModel:
         """Return the present state, which later changes don't affect."""
         return attrs.evolve(self, rules={**self.rules}, entries={**self.entries})
@@ -139,6 +142,10 @@ class KeptModel:
         """Return what happens to the next change of a file."""
         prefix = self._in_force(name)
         return RuleState.ENDED if prefix is None else self.rules[prefix].state
+
+    def is_skipped(self, version: int) -> bool:
+        """Return whether a number must be refused as an instant, although it isn't in the future."""
+        return any(version in each for each in self.skipped)
 
     def overlaps(self, prefix: bytes) -> bool:
         """Return whether a rule covers any name with a prefix."""
@@ -338,3 +345,4 @@ class KeptModel:
         if len(left) < PURGED_AT_ONCE:
             self._forget_before(prefix, self.rules.pop(prefix).known_since)
             self.gaps = self.gaps if self.rules else frozenset()
+            self.skipped = self.skipped if self.rules else ()

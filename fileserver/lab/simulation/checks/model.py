@@ -440,6 +440,8 @@ class FilesModel:
     def skip_versions(self, index: int, last: int) -> None:
         """Begin a new history after this version."""
         self.changes = {version: it for version, it in self.changes.items() if version <= self.version}  # Not undone.
+        if self.cluster_version >= 4 and self.kept.rules:
+            self.kept.skipped += (range(self.version + 1, last),)
         self.version, self.first_version = last, last + 1
         self._note_moment(index)
 
@@ -764,6 +766,8 @@ class FilesModel:
     def _revert_all(self, index: int, command: c.RevertAll) -> int | Error:
         if command.at > self.version:
             return Invalid(Reason.FUTURE_VERSION, (self.version,))
+        if self.kept.is_skipped(command.at):
+            return Invalid(Reason.SKIPPED_VERSION, (command.at,))
         if command.at < (
             oldest := Moment(index, self.version, self.kept).oldest(command.name, command.at, is_prefix=True)
         ):

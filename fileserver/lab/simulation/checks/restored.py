@@ -14,6 +14,7 @@ from fileserver.lab.simulation.checks.model import NEVER_WAS, FilesModel
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.contents import Content, bytes_of
 from fileserver.model.errors import Gone
+from fileserver.model.rule_set import skipped_between
 from fileserver.store.kept.past import Past
 from fileserver.store.store import Store
 
@@ -39,7 +40,9 @@ def check_restored(new: Store, old: Store, model: FilesModel, clocks_us: range, 
     _check_instants(new, model)
     _demand("buckets", {name: it.encoded for name, it in new.buckets.by_prefix.items()}, model.buckets)
     _demand("restarted lifecycle rules", {*new.restored_us}, {*old.kept.rules.lifecycles})
-    _demand("settings and dates", _beyond_the_model(new), _beyond_the_model(old))
+    jump = skipped_between(model.version, new.version)
+    _demand("whether the jump is noted", jump in new.kept.rules.rule_set().rule_gaps, bool(model.kept.rules))
+    _demand("settings and dates", _beyond_the_model(new, jump), _beyond_the_model(old, jump))
 
 
 def _demand(what: object, found: object, expected: object) -> None:
@@ -96,9 +99,11 @@ def _check_instants(new: Store, model: FilesModel) -> None:
             check(name, versions[-1])
 
 
-def _beyond_the_model(store: Store) -> object:
+def _beyond_the_model(store: Store, jump: object) -> object:
     """Return what the model doesn't have in full, so that it has to be compared with the old cluster."""
     users = {name: user.settings for name, user in store.users.by_name.items()}
     quotas = sorted((it.prefix, it.bytes_max, it.files_max, it.used_files) for it in store.quotas)
     dates = [(row.since_us, row.until_us) for row in store.kept.index.all_rows()]
-    return users, quotas, [*store.kept.rules.rule_set().lines()], dates
+    rule_set = store.kept.rules.rule_set()
+    rule_set = attrs.evolve(rule_set, rule_gaps=[each for each in rule_set.rule_gaps if each != jump])
+    return users, quotas, [*rule_set.lines()], dates

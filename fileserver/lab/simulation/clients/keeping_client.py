@@ -58,6 +58,9 @@ class KeepingClient(ScriptedClient):
         kind = rng.choices([*WEIGHTS], [*WEIGHTS.values()])[0] if self._model.kept.rules else "keep"
         if kind == "read":
             yield from self._query(b"read %b @%d" % (name, at), partial(_is_file, self._model, name, at))
+        elif kind == "past" and at % 2 and self._model.cluster_version >= 4:
+            request = b"past ~%d 100000 0 %b %b" % (at, prefix, prefix)
+            yield from self._query(request, partial(_is_known_part, self._model, prefix, at))
         elif kind == "past":
             with_folders = rng.random() < 0.3
             request = b"past %d 100000 %d %b %b" % (at, with_folders, prefix, prefix)
@@ -154,12 +157,14 @@ def _is_refusal(name: bytes, at: int, reply: Reply, moment: Moment, *, is_prefix
     """Return whether a reply rightly says that an instant is in the future, or no longer known."""
     if at > moment.version:
         return gives_reason(reply, Reason.FUTURE_VERSION)
+    if moment.kept.is_skipped(at):
+        return gives_reason(reply, Reason.SKIPPED_VERSION)
     oldest = moment.oldest(name, at, is_prefix=is_prefix)
     return at < oldest and reply.line == b"ERR_GONE %d" % oldest
 
 
 def _is_file(model: FilesModel, name: bytes, at: int, reply: Reply, moment: Moment) -> bool:
-    if at > moment.version or reply.word == b"ERR_GONE":
+    if at > moment.version or moment.kept.is_skipped(at) or reply.word == b"ERR_GONE":
         return _is_refusal(name, at, reply, moment, is_prefix=False)
     if (file := model.files_at(name, at, moment.kept).get(name)) is None:
         return reply.line == b"ERR_FILE_NOT_FOUND"
@@ -179,6 +184,15 @@ def _is_listing(model: FilesModel, prefix: bytes, at: int, with_folders: bool, r
             expected[name] = Listed(name, file.version, len(file.content), 0, file.attributes, date_us)
     shown = [described(line, with_exptime=False) for line in reply.content.splitlines()]
     return [*map(_untagged, shown)] == [_untagged(expected[name]) for name in sorted(expected, key=unescaped)]
+
+
+def _is_known_part(model: FilesModel, prefix: bytes, at: int, reply: Reply, moment: Moment) -> bool:
+    """Return whether a list has only files as they were, and all of those that have to be known."""
+    if at > moment.version or reply.word != b"DIR":
+        return reply.word != b"ERR_GONE" and _is_refusal(prefix, at, reply, moment, is_prefix=True)
+    files = {(name, file.version) for name, file in model.files_at(prefix, at).items()}
+    shown = {(each["name"].encode(), each["version"]) for each in map(json.loads, reply.content.splitlines())}
+    return shown <= files and all(moment.oldest(name, at, is_prefix=False) for name, _ in files - shown)
 
 
 def _untagged(listed: Listed) -> Listed:

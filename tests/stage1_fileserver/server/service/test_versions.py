@@ -187,3 +187,16 @@ def test_a_date_before_the_first_rule_is_not_the_empty_store():
     client = Client()
     apply(client, SetRule(b"s/", 1), seconds=0)
     assert client.asks(b"instant ~5 1 1 s/\n").startswith(b"ERR_GONE")
+
+
+@pytest.mark.parametrize(("cluster_version", "reply"), [(3, b"OK"), (4, b"ERR_CMD_ERR there never was")])
+def test_the_versions_that_a_recovery_skips_are_no_instants(client, cluster_version, reply):
+    client.backend.store.cluster_version = cluster_version
+    client.backend.store.skip_versions()
+    assert client.asks(b"revert-all 20261228 s/\n").startswith(reply)
+
+
+def test_a_recovery_without_rules_leaves_nothing_to_remember():
+    client = Client()
+    client.backend.store.skip_versions()
+    assert client.asks(b"instant 5 0\n").startswith(b"ERR_GONE")
