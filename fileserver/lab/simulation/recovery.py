@@ -47,6 +47,7 @@ ENTRY_BYTES = 200
 """The usual size of a log entry."""
 SETTLED_US = 60_000_000
 """How long servers may take to become equal, including the time until the last file or kept version expires."""
+ERASED_US = 30_000_000
 DELETED_US = 5_000_000
 """How long servers may take to delete what they no longer need."""
 REPAIRED_US = 15_000_000
@@ -202,6 +203,11 @@ class _Recovery:
             self._loop.run_until(self._loop.now_us + REPAIRED_US // 20)
 
     def _check_leftovers(self, servers: list[SimulatedServer]) -> None:
+        until_us = self._loop.now_us + ERASED_US
+        while late := [it for it in servers if it.store.purges.erased.get(it.server_id, 0) < it.store.purges.count]:
+            if self._loop.now_us >= until_us:
+                raise Violation(f"server {late[0].server_id} hasn't erased what was purged")
+            self._loop.run_until(self._loop.now_us + DELETED_US // 10)
         until_us = self._loop.now_us + DELETED_US
         while found := [what for server in servers if (what := self._leftovers(server)) is not None]:
             if self._loop.now_us >= until_us:

@@ -248,7 +248,8 @@ class FilesModel:
         """Execute a batch, and return the outcome of each proposal."""
         self.advance(index, clock_us)
         proposals, date_us = batch_in(payload)
-        self._move_date(self.clock_us, date_us)
+        if payload:  # A withdrawn batch only advances the clock.
+            self._move_date(self.clock_us, date_us)
         if self._date_us and not self.first_date_us:
             self.first_date_us, self.first_date_index = self._date_us, index
         applied = [self._execute(index, session, self._with_upload(session, each)) for each in proposals]
@@ -506,7 +507,7 @@ class FilesModel:
                     self._staged_at_us[session, command.target] = self.clock_us
                 if (session, command.staging) in self.expired_stagings:
                     self.expired_stagings.add((session, command.target))
-            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealStaging, c.Compact)):
+            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealStaging, c.Compact, c.NoteErased)):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 

@@ -41,6 +41,7 @@ from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.resources.compactor import Compactor
+from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.service.access import AccessControl
@@ -542,7 +543,8 @@ class SimulatedServer:
             reclaimer = Reclaimer(self.store, self.node, self.runtime, self._log, self.blobs.has_migrated)
             content = (*self.blobs.tasks(), *(reclaimer.tasks() if self.environment.load.big else ()))
             pruner = pruner_for(self.store, self.node, self.runtime, self.backend.clock_us, self.backend.date)
-            pruning = (pruner.run,) if self.environment.load.keepers else ()
+            eraser = Eraser(self.store, self.node, self.storage, self.runtime, self._log)
+            pruning = (pruner.run, eraser.run) if self.environment.load.keepers else ()
             compactor = Compactor(
                 self.service, self.runtime.signal, self.runtime.sleep, lambda: self.node.raft.is_leader
             )
