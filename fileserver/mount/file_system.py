@@ -283,11 +283,11 @@ class FileSystem:
 
     async def create(self, process: Process, parent: int, leaf: bytes, mode: int, flags: int) -> tuple[Stat, Opened]:
         """Make and open a file that a lookup hasn't found. Without ``O_EXCL``, one that exists by now is opened."""
-        directory, node = self._nodes[parent], None
+        directory, node, is_new = self._nodes[parent], None, False
         while node is None:
             try:
                 node = await self._tree.make(process, directory, leaf, stat.S_IFREG | stat.S_IMODE(mode))
-                flags &= ~os.O_TRUNC
+                flags, is_new = flags & ~os.O_TRUNC, True
             except FileExistsError:
                 if flags & os.O_EXCL:
                     raise
@@ -297,6 +297,8 @@ class FileSystem:
         try:
             if not stat.S_ISREG(found.mode):
                 raise failure(errno.EISDIR if node.is_directory else errno.ESTALE)
+            if not is_new and not _is_surely_permitted(process, found):
+                raise failure(errno.ESTALE)  # The kernel checks the mode only of a file that its lookup has found.
             opened = await self._open(process, node, flags)
         except OSError:
             self._nodes.forget(node.number, 1)
@@ -461,3 +463,9 @@ class FileSystem:
     async def test_lock(self, handle: int, lock: FileLock) -> FileLock | None:
         """Return a lock that is in the way of another."""
         return await self._locks.test(self._files[handle].node, lock)
+
+
+def _is_surely_permitted(process: Process, file: Stat) -> bool:
+    """Return whether a process may read and write a file, whichever groups it is in."""
+    needed = 0o600 if process.uid == file.uid else 0o066
+    return process.uid == 0 or file.mode & needed == needed

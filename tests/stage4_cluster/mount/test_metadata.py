@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import os
 import time
 from pathlib import Path
 
 import pytest
 
+from fileserver import testing
 from fileserver.client import Client
-from tests.support.mounts import MakeMount, until
+from fileserver.client.options import Options as ClientOptions
+from fileserver.client.plain_asyncio import asyncio_session
+from fileserver.mount.file_system import FileSystem
+from fileserver.mount.fuse.invalidations import Invalidations
+from fileserver.mount.interface import ROOT, Process
+from fileserver.mount.options import Options
+from tests.support.mounts import MakeMount, error_of, until
 
 OWN = str(os.getuid()), str(os.getgid())
 
@@ -42,6 +51,23 @@ def test_a_mount_for_several_users_stores_every_owner(make_mount: MakeMount, cli
     (top / "link").symlink_to("file")
     (top / "uploaded").chmod(0o700)
     assert {stored_owner(client, folder + name) for name in ("file", "directory/", "link", "uploaded/")} == {OWN}
+
+
+def test_losing_the_race_to_create_opens_no_private_file(cluster: testing.Cluster, client: Client, folder: str) -> None:
+    async def create() -> None:
+        """Act as a kernel whose lookup came just before another machine made the file."""
+        session = asyncio_session(ClientOptions((cluster.address(),)))
+        files = FileSystem(session, Invalidations(), Options(folder.encode()))
+        await files.start()
+        try:
+            await files.create(Process(1, 1001, 1001), ROOT, b"key", 0o644, os.O_RDWR | os.O_TRUNC)
+        finally:
+            await files.close()
+            await session.close()
+
+    client.write(f"{folder}key", b"private", attributes={"mode": "0100600", "uid": "1000"})
+    assert error_of(asyncio.run, create()) == errno.ESTALE
+    assert client.read(f"{folder}key").content == b"private"
 
 
 def times_of(path: Path) -> tuple[int, int]:
