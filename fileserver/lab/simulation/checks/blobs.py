@@ -12,8 +12,8 @@ from math import inf
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.blobs import Blob, BlobId, BlobIds
 from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
-from fileserver.model.files import File
-from fileserver.store.kept.row import EDITED, KEPT
+from fileserver.model.files import File, identity_in
+from fileserver.store.kept.row import EDITED, KEPT, Row
 from fileserver.store.store import Store
 
 
@@ -40,12 +40,21 @@ def by_id(content: Content) -> object:
     return tuple(it if isinstance(it, bytes) else (it.blob.id, it.start, it.end) for it in pieces_of(content))
 
 
+def _is_charged_later(row: Row, store: Store) -> bool:
+    """Return whether a version is free because its file lives on under another name."""
+    if row.charged_bytes or not row.content:
+        return False
+    identity = identity_in(row.attributes) or row.version
+    others: list[File | Row] = [*filter(None, map(store.lookup, store.table.files)), *store.kept.index.all_rows()]
+    return any(it.version > row.version and identity_in(it.attributes) == identity for it in others)
+
+
 def check_quotas(server_id: int, store: Store) -> None:
     """Check that quotas count at least the blobs of files, kept versions and uploads, and as much as a recount does."""
     for quota in store.quotas if store.cluster_version >= 3 else ():
         files = filter(None, map(store.lookup, store.table.names_with(quota.prefix)))
         ropes = [pieces_of(file.content) for file in files]
-        rows = [*store.kept.index.rows_with(quota.prefix, KEPT)]
+        rows = [row for row in store.kept.index.rows_with(quota.prefix, KEPT) if not _is_charged_later(row, store)]
         ropes += [pieces_of(row.content) for row in rows if not row.flags & EDITED]
         records = [row for row in rows if row.flags & EDITED]  # They share blobs, so their content tells no charge.
         uploads = [upload.parts.values() for upload in store.multipart.copy() if upload.name.startswith(quota.prefix)]
