@@ -270,7 +270,11 @@ class FilesModel:
     def _ends_lifecycle(self, name: bytes) -> bool:
         """Return whether a rule's date has come for a file. No run lasts long enough for the days of a rule."""
         bucket, slash, key = name.partition(b"/")
-        return bool(key) and any(0 < it.date_us <= self._date_us for it in self.lifecycles.get(bucket + slash, ()))
+        rules = self.lifecycles.get(bucket + slash, ()) if key else ()
+        written_us = self.past[name][-1].modified_us or self.first_date_us
+        if any(it.days and it.expiry_us(written_us) <= self._date_us for it in rules):
+            raise Violation(f"a wrong clock has made {name!r} old enough for a lifecycle rule")
+        return any(0 < it.date_us <= self._date_us for it in rules)
 
     def _note_moment(self, index: int) -> None:
         last = self._moments[-1]
