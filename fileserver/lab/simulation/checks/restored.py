@@ -84,7 +84,8 @@ def _check_instants(new: Store, model: FilesModel) -> None:
     def check(name: bytes, at: int) -> None:
         if (gaps := unknown[name]) is None:
             return
-        file, state = past.file(name, at), files.get(name, NEVER_WAS)
+        file = past.file(name, at)
+        state = model.kept.shown(name, files.get(name, NEVER_WAS), at, lambda version: model.changes[version].left)
         if isinstance(file, Gone):
             _demand(f"whether {name!r} is unknown at {at}", True, any(at in gap for gap in gaps))
         else:
