@@ -24,7 +24,7 @@ _TIME: Final = (
     r"(?P<hour>\d\d(?!-)|\d(?=:| ?[ap]m))"  # In 09-15, the second number isn't an offset.
     r"(?:(?P<colon>:?)(?P<minute>\d\d)(?:(?P=colon)(?P<second>\d\d)(?:[.,](?P<fraction>\d+))?)?)?(?: ?(?P<half>[ap])m)?"
 )
-_OFFSET: Final = r"(?: ?(?P<offset>[+-](?:0\d|1[0-4])(?::?[0-5]\d)?))?"
+_OFFSET: Final = r"(?: ?(?P<offset>[+-](?:[01]\d|2[0-3])(?::?[0-5]\d)?))?"
 _ZONE: Final = r"(?: ?(?P<zone>z|[a-z]{3,5}|[a-z]+/[\w/+-]+))?"
 _CLOCK: Final = rf"(?:(?:[t_:]|,? ){_TIME}{_OFFSET})?{_ZONE}"
 _FORMS: Final = (
@@ -55,6 +55,8 @@ def parse_date(text: str, *, needs_zone: bool = False) -> datetime | None:
         if zone is None and needs_zone:
             return None
         naive = datetime.combine(_day(fields, zone), _time(fields))
+        if "offset" in fields and named is None:
+            return naive.replace(tzinfo=zone)
         candidates = {naive.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1)}
         readings = [each.astimezone(zone) for each in sorted(candidates)]
     except (ValueError, OverflowError) as error:

@@ -42,8 +42,8 @@ def describe_unknown(unknown: Unknown) -> dict[str, Any]:
 
 def skips_unknown(given: Mapping[str, bytes]) -> bool:
     """Return the parameter ``skip_unknown``. Raises Problem."""
-    if "skip_unknown" in given and (given["skip_unknown"] not in (b"true", b"false") or "at" not in given):
-        raise Problem(HTTPStatus.BAD_REQUEST, "skip_unknown must be true or false, and needs the parameter at")
+    if given.get("skip_unknown") not in (None, b"true", b"false"):
+        raise Problem(HTTPStatus.BAD_REQUEST, "skip_unknown must be true or false")
     return given.get("skip_unknown") == b"true"
 
 
