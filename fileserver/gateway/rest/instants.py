@@ -84,7 +84,7 @@ class Past:
     async def find(self, given: Mapping[str, bytes], *, partly: bool) -> FoundInstant:
         """Like `instant`. With ``partly``, unknown files are in the result instead of causing an error."""
         text = given.get("at", b"")
-        is_date = not re.fullmatch(b"0|[1-9][0-9]*", text)
+        is_date = not text.isdigit()
         when = _date_us(text) if is_date else number(given, "at") or 0
         async with self.explaining():
             try:

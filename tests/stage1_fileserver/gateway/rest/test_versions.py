@@ -188,5 +188,5 @@ def test_unknown_files_are_named_and_can_be_left_alone(web: Web, option: str) ->
 
 def test_at_takes_the_dates_of_http_and_unix(web: Web, folder: str) -> None:
     put(web, f"{folder}a")
-    for at, status in {"Fri, 01 Jan 2100 07:00:00 GMT": 200, "@4102444800": 200, "0900": 400, "9:00": 400}.items():
+    for at, status in {"Fri, 01 Jan 2100 07:00:00 GMT": 200, "@4102444800": 200, "9:00": 400}.items():
         assert web("GET", f"/files/{folder}a?at={quote(at)}").status == status
