@@ -6,7 +6,7 @@ import os
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing, suppress
-from os.path import abspath, basename, exists, expanduser, isdir, realpath, split
+from os.path import abspath, basename, exists, expanduser, expandvars, isdir, realpath, split
 from typing import NamedTuple
 
 import attrs
@@ -86,7 +86,7 @@ async def _with_meant_patterns(transfer: Transfer) -> Transfer:
 
     def is_top(path: bytes) -> bool:
         is_remote = not folders.isdisjoint((path, path_of(path)))
-        return is_remote or realpath(expanduser(path)) == realpath(transfer.directory.path)
+        return is_remote or realpath(expanduser(expandvars(path))) == realpath(transfer.directory.path)
 
     async def list_paths() -> set[bytes]:
         paths = {*await transfer.remote_files()}
@@ -96,8 +96,9 @@ async def _with_meant_patterns(transfer: Transfer) -> Transfer:
             paths.update(tree.files, tree.excluded)
         return paths
 
+    tops = (abspath(transfer.directory.path), *folders)
     try:
-        exclusions = await corrected(transfer.rules.exclusions, is_top, list_paths, transfer.report.warn)
+        exclusions = await corrected(transfer.rules.exclusions, tops, is_top, list_paths, transfer.report.warn)
     except MistakenPatternError as error:
         raise UsageError(str(error)) from None
     return attrs.evolve(transfer, rules=attrs.evolve(transfer.rules, exclusions=exclusions))

@@ -10,7 +10,9 @@ import os
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
+from pathlib import PurePosixPath
 from shlex import quote
+from unicodedata import normalize
 
 from fileserver.client.sync.exclusions import Exclusions
 from fileserver.model.names import path_of
@@ -22,6 +24,7 @@ class MistakenPatternError(ValueError):
 
 async def corrected(
     exclusions: Exclusions,
+    tops: Collection[bytes],
     is_top: Callable[[bytes], bool],
     list_paths: Callable[[], Awaitable[Collection[bytes]]],
     warn: Callable[[str], None],
@@ -30,7 +33,8 @@ async def corrected(
 
     Args:
         exclusions: the patterns as they were given.
-        is_top: tells whether a path names the directory or folder to which patterns are relative.
+        tops: the whole paths of the directory and the folders to which patterns are relative.
+        is_top: tells whether a path is a spelling of one of them.
         list_paths: returns the relative paths of both sides. It is only called for unusual patterns.
         warn: is told about each correction.
     """
@@ -41,8 +45,9 @@ async def corrected(
         text = pattern.removeprefix("!")
         negation = pattern.removesuffix(text)
         top, relative = _split_top(text, is_top)
-        guesses = [] if negation else [*_other_readings(relative)]
-        if not top and not guesses:
+        guesses = [] if negation else [*_other_readings(relative), *_from_above(relative, tops)]
+        twins = sorted({normalize("NFC", relative), normalize("NFD", relative)} - {relative})
+        if not (top or guesses or twins):
             continue
         paths = await list_paths() if paths is None else paths
         if _match_any([text], paths):
@@ -54,6 +59,10 @@ async def corrected(
             patterns.append(negation + relative)
             if _match_any([relative], paths):
                 continue
+        if _match_any(twins, paths):  # A refusal would advise a pattern that looks the same.
+            warn(f"the pattern {pattern} is also applied to names whose accents have another Unicode form")
+            patterns += (negation + each for each in twins)
+            continue
         for guess in guesses:
             if _match_any(guess, [path for path in paths if path not in exclusions]):
                 meant = " and ".join(map(quote, guess))
@@ -71,14 +80,37 @@ def _split_top(pattern: str, is_top: Callable[[bytes], bool]) -> tuple[str, str]
     return "", pattern
 
 
+def _from_above(pattern: str, tops: Collection[bytes]) -> Iterator[list[str]]:
+    """Yield the rest of a pattern that begins above the top, as those of rsync, tar and restic can."""
+    pattern = re.sub(r"\\(?=\w)", "/", pattern)
+    for slash in re.finditer(r"(?<=[^/])/(?=[^/])", pattern):
+        head = pattern[: slash.start()].removeprefix("**/")
+        for top in (PurePosixPath("/", os.fsdecode(each)) for each in tops):
+            # Wildcards alone, as in */build, would fit any top.
+            is_named = head.rpartition("/")[2] == top.name != "" and top.match(head.lstrip("/"))
+            if is_named or (re.match(r"/\w", head) and top.match(head)):
+                yield [pattern[slash.start() :]]
+
+
+def _from_expression(pattern: str) -> str:
+    """Translate a simple regular expression. Return any other pattern unchanged."""
+    match = re.fullmatch(r"(\^?)((?:\.\*|\\\.|[\w/.-])+)(\$?)", pattern)
+    if match is None or not (match[1] or match[3] or r".*\." in pattern):
+        return pattern
+    body = match[2].replace(".*", "*").replace("\\", "")
+    return re.sub(r"\*+", "*", ("/" if match[1] and not body.startswith("*") else "*") + body)
+
+
 def _other_readings(pattern: str) -> Iterator[list[str]]:
     """Yield the patterns that the user may have meant."""
     if braces := re.fullmatch(r"(.*)\{(.*,.*)\}(.*)", pattern):
         yield [braces[1] + each + braces[3] for each in braces[2].split(",")]
-    elif len(listed := re.split(r"[,;|] *| +(?=[*.])", pattern)) > 1:
+    elif len(listed := re.split(r"[,;:|] *|(?<!^[-+]) +(?=[*.])", pattern)) > 1:
         yield listed
     respellings = (
-        re.sub(r"\s+#.*", "", pattern).strip().strip("'\""),
+        re.sub(r"\s+#.*", "", pattern).strip().strip("'\"\u2018\u2019\u201c\u201d"),
+        pattern.removeprefix("- "),  # A filter rule of rsync or rclone
+        _from_expression(pattern),
         re.sub(r"\\(?=[\w.])|/(?:\.?/)+", "/", pattern),
         pattern if "*" in pattern else pattern.replace("[", r"\["),
         os.fsdecode(path_of(os.fsencode(pattern))),

@@ -79,7 +79,7 @@ async def compare(
         unknown = await check_known(session, prefix, version, skips=True)
         return {*map(relative, (*names, *unknown.names))}
 
-    meant = await corrected(exclusions, lambda path: folder in (path, path_of(path)), list_paths, warn)
+    meant = await corrected(exclusions, [folder], lambda path: folder in (path, path_of(path)), list_paths, warn)
     unknown = await check_known(
         session, prefix, version, lambda name: meant.covers(relative(name)), skips=skips_unknown
     )

@@ -15,7 +15,7 @@ LINES = ".env\n\n# a comment with a [\n*.log\n!keep.log"
 FILES = {".env": b"", "a.log": b"", "keep.log": b""}
 
 
-@pytest.mark.parametrize("top", ["{}/app/", "app/", "app//", "~/app/", "{}/alias/", "t/"])
+@pytest.mark.parametrize("top", ["{}/app/", "app/", "app//", "~/app/", "$HOME/app/", "{}/alias/", "t/"])
 def test_a_whole_path_excludes_what_it_names(fs, client, tmp_path, monkeypatch, top):
     monkeypatch.setenv("HOME", str(tmp_path))
     files = {"private/key": b"secret", "docs/private/x": b""}
@@ -26,6 +26,27 @@ def test_a_whole_path_excludes_what_it_names(fs, client, tmp_path, monkeypatch, 
     assert paths(client) == ["t/docs/private/x"]
     assert changes(fs("get", "t/", "app", "--delete", "--json", "--exclude", pattern)) == []
     assert contents(Path("app")) == files
+
+
+@pytest.mark.parametrize("pattern", ["app/key", "/app/key", "**/app/key", "{}/*/*/key", "/t/key", r"srv\app\key"])
+def test_a_pattern_that_begins_above_the_top_is_refused(fs, client, tmp_path, pattern):
+    make_files(Path("srv/app"), {"key": b"secret"})
+    client.write("t/x", "")
+    for command in ("put", "srv/app", "t/"), ("get", "t/", "srv/app", "--delete"):
+        assert b"write /key," in fs(*command, "--exclude", pattern.format(tmp_path)).stderr
+    assert (paths(client), contents(Path("srv/app"))) == (["t/x"], {"key": b"secret"})
+
+
+def test_usual_patterns_may_match_nothing(client):
+    make_files(Path("srv/app"), {"key": b""})
+    client.put("srv/app", "t/", exclude=["*/key", "/*/key", "srv/**/*", "src/app/key", "~$*", "*$py.class", "**//x"])
+    assert paths(client) == ["t/key"]
+
+
+def test_accents_match_as_macos_stores_them(fs, client):
+    make_files(Path("app"), {"cle\u0301": b"secret", "x": b""})
+    fs("put", "app", "t/", "--exclude", "cl\u00e9")
+    assert paths(client) == ["t/x"]
 
 
 def test_a_whole_path_among_several_sources(fs, client, tmp_path):
@@ -50,6 +71,12 @@ def test_a_pattern_that_matches_keeps_its_meaning(fs, client):
         (".env  # secrets", ".env"),
         ("'.env'", ".env"),
         ("app\\x", "app/x"),
+        ("- *.log", "'*.log'"),
+        ("- /app/", "/app/"),
+        (r"\.log$", "'*.log'"),
+        (r".*\.log", "'*.log'"),
+        ("^app/", "/app/"),
+        ("\u201c.env\u201d", ".env"),
         ("a%20b", "'a b'"),
         ("[id].js", r"'\[id].js'"),
     ],
