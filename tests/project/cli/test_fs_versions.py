@@ -264,6 +264,26 @@ def test_purge_of_a_deleted_file_that_only_the_history_has(fs, ok, client, line)
     assert fs("read", "leak/a", "--version", leaked).returncode == 1
 
 
+def test_purge_names_the_old_name_that_still_has_the_secret(fs, ok, client):
+    client.keep("moved/")
+    client.write("moved/old", "password")
+    ok("mv moved/old moved/new")
+    client.write("moved/new", "clean")
+    assert b"purge moved/old" in fs("purge", "moved/new").stderr
+
+
+def test_purge_of_a_folder_without_a_rule_mentions_the_history(fs, client):
+    client.write("unruled/a", "password")
+    client.delete("unruled/a")
+    assert b"all that the history had" in fs("purge", "-r", "unruled").stderr
+
+
+@pytest.mark.parametrize("prefix", ["/typed/", "./typed/", "s3://typed/", "typed/*/docs/"])
+def test_keep_warns_of_a_prefix_that_protects_nothing(fs, client, prefix):
+    assert b"warning" in fs("keep", prefix).stderr
+    client.stop_keeping(prefix)
+
+
 def test_purge(fs, ok, client):
     client.keep("p")
     first, second, current = (client.write("p2", content) for content in "abc")

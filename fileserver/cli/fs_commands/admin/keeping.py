@@ -18,7 +18,9 @@ from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_unless_fol
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import administrator, connected
 from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.files.former_names import former_name, last_rename
 from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, shown, with_slash
 from fileserver.cli.units import Days
@@ -35,6 +37,8 @@ from fileserver.protocol.details import format_date
 
 _SEARCHED_NAMES_MAX: Final = 100
 """How many files of a deleted folder are looked up in the history, each with a request."""
+_ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
+"""Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
 
 
 @click.command()
@@ -179,8 +183,23 @@ def purge(context: click.Context, name: str, recursive: bool, version: int | Non
     administrator(context)
     with connected(context) as client:
         encoded = find_name(client, name, destroys=True)
+        note = _note_on_rename(context, client, encoded)  # The purge removes the traces of the rename.
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
+    if note:
+        warn(note)
+
+
+def _note_on_rename(context: click.Context, client: Client, name: bytes) -> str | None:
+    """Return a warning if a file has versions under an earlier name, which a purge doesn't reach."""
+    with suppress(NoSuchFileError, DeniedError):
+        if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name))))):
+            if (former := former_name(client, renamed)) is None:
+                return "warning: the file was renamed, and versions under its old name stay until you purge that name"
+            if _earlier_versions(client, former):
+                command = command_line(context, "purge", text := shown(former.decode(), sys.stderr))
+                return f"warning: the file was renamed from {text}, whose versions stay; to remove them, run {command}"
+    return None
 
 
 def _purge_version(client: Client, name: bytes, version: int) -> int:
@@ -190,11 +209,11 @@ def _purge_version(client: Client, name: bytes, version: int) -> int:
         raise NoSuchFileError(f"version {version} of {error.name} isn't kept; see versions {error.name}") from None
 
 
-def _purge(client: Client, name: bytes, recursive: bool) -> int:
+def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     """Choose between a file and a folder of the same name as ``rm`` does, but count deleted files too."""
     text, was_folder = name.decode("utf-8", "replace"), _was_folder(client, name)
     if recursive and was_folder:
-        return client.purge_all(with_slash(name))
+        return client.purge_all(with_slash(name)) or _ONLY_HISTORY
     if not name.endswith(b"/"):
         earlier = _earlier_versions(client, name)
         if (count := client.purge(name) or earlier) or is_file(client, name):

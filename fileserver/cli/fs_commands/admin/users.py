@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -63,7 +64,12 @@ def _permissions(command: Callable[..., None]) -> Any:
 
 def warn_unless_folder(subject: str, prefix: str) -> None:
     """Warn of a prefix that was probably meant as a folder. One that ends in a separator is deliberate."""
-    if prefix.endswith("*"):
+    if start := re.match(r"\.?/|s3://", prefix):
+        folder = prefix[start.end() :] or "''"
+        warn(f"warning: {subject} {prefix} covers only names that begin with {start[0]}; you may mean {folder}")
+    elif "*" in prefix.rstrip("*"):
+        warn(f"warning: in {subject} {prefix} the * is no wildcard but part of the name; name a folder instead")
+    elif prefix.endswith("*"):
         folder = prefix.rstrip("*") or "''"
         warn(f"warning: in {subject} {prefix} the * is no wildcard but part of the name; for all files, use {folder}")
     elif prefix and not prefix.endswith(("/", "-", "_", ".", ":")):
