@@ -204,8 +204,8 @@ class Put:
         if not corrections:
             self._report.unchanged()
             return True
-        # An upload also ends an expiry, and adds the checksums and the type that other programs leave out.
-        if remote.expires or remote.special_kind or remote.checksum is None:
+        # An upload ends an expiry. It also adds missing checksums, which alone aren't worth a kept version.
+        if remote.expires or remote.special_kind or (remote.checksum is None and MODE_ATTRIBUTE in corrections):
             return False
         if not (self._rules.is_dry_run or await self._transfer.client.try_set_attributes(remote, corrections)):
             return False

@@ -677,3 +677,15 @@ def test_holes_stay_holes(fs: Run, offsets: tuple[int, ...]) -> None:
     fs("get", "t/f", "out")
     assert Path("out").read_bytes() == Path("in").read_bytes()
     assert (Path("out").stat().st_blocks - Path("in").stat().st_blocks) * 512 < 1 << 20
+
+
+def test_put_of_what_another_program_wrote_pushes_out_no_version(client):
+    client.keep("written/", versions=1)
+    old, _ = (client.write("written/a", each, attributes={"mode": "33188", "mtime": "1"}) for each in ("old", "new"))
+    Path("a").write_text("new")
+    Path("a").chmod(0o644)
+    client.put("a", "written/a")
+    kept = [each.version for each in client.versions("written/a") if each.is_kept]
+    client.stop_keeping("written/")
+    client.delete("written/a")
+    assert kept == [old]
