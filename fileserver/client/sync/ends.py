@@ -16,7 +16,7 @@ from fileserver.client.errors import BadRequestError, NoSuchFileError, UnknownPa
 from fileserver.client.sync.local import Directory
 from fileserver.client.sync.parallel import gathered
 from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of, parent_of
-from fileserver.client.sync.pattern_mistakes import MistakenPatternError, corrected
+from fileserver.client.sync.pattern_mistakes import MistakenPatternError, corrected, notes_on_sources
 from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report
 from fileserver.client.sync.transfer import Rules, Transfer
@@ -101,6 +101,10 @@ async def _with_meant_patterns(transfer: Transfer) -> Transfer:
         exclusions = await corrected(transfer.rules.exclusions, tops, is_top, list_paths, transfer.report.warn)
     except MistakenPatternError as error:
         raise UsageError(str(error)) from None
+    for note in await notes_on_sources(
+        exclusions, {each for each in transfer.roots if each.endswith(b"/")}, list_paths
+    ):
+        transfer.report.warn(note)
     return attrs.evolve(transfer, rules=attrs.evolve(transfer.rules, exclusions=exclusions))
 
 

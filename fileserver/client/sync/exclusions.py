@@ -90,6 +90,7 @@ class Exclusions:
 
 def _patterns_in(text: str) -> list[str]:
     """Split text into patterns. As in Git, only a file has comments: ``#*#`` by itself is a pattern."""
+    text = text.encode(errors="surrogateescape").decode(errors="surrogateescape")  # Paths are UTF-8 in any locale.
     # The usual patterns for macOS have a carriage return in brackets.
     lines = re.split(r"\n|\r(?!\])", text.removeprefix("\N{BYTE ORDER MARK}"))
     return [line for line in lines if line and not (len(lines) > 1 and line.startswith("#"))]

@@ -72,10 +72,30 @@ async def corrected(
     return Exclusions(patterns)
 
 
+async def notes_on_sources(
+    exclusions: Exclusions, sources: Collection[bytes], list_paths: Callable[[], Awaitable[Collection[bytes]]]
+) -> list[str]:
+    """Name the patterns that lack the name of one of several sources.
+
+    They aren't refused, because /build in a project's .gitignore rightly doesn't match docs/build.
+    """
+    anchored = [each for each in exclusions.patterns if "/" in each.rstrip("/") and not each.startswith(("!", "**/"))]
+    if not (sources and anchored):
+        return []
+    paths = await list_paths()
+    parts = (path.partition(b"/") for path in paths if path not in exclusions)
+    inner = {rest for source, slash, rest in parts if source + slash in sources}
+    return [
+        f"the pattern {each} excludes nothing, since paths begin with the source's name: try /*/{each.lstrip('/')}"
+        for each in anchored
+        if _match_any([each], inner) and not _match_any([each], paths)
+    ]
+
+
 def _split_top(pattern: str, is_top: Callable[[bytes], bool]) -> tuple[str, str]:
     """Separate the path of the top from a pattern that begins with it."""
     for slash in re.finditer(r"(?<=[^/])/+(?=[^/])", pattern):
-        if is_top(os.fsencode(top := pattern[: slash.start()] + "/")):
+        if is_top((top := pattern[: slash.start()] + "/").encode(errors="surrogateescape")):
             return top, "/" + pattern[slash.end() :]
     return "", pattern
 
@@ -113,7 +133,7 @@ def _other_readings(pattern: str) -> Iterator[list[str]]:
         _from_expression(pattern),
         re.sub(r"\\(?=[\w.])|/(?:\.?/)+", "/", pattern),
         pattern if "*" in pattern else pattern.replace("[", r"\["),
-        os.fsdecode(path_of(os.fsencode(pattern))),
+        path_of(pattern.encode(errors="surrogateescape")).decode(errors="surrogateescape"),
     )
     yield from ([each] for each in respellings if each != pattern)
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.project.cli.syncing import changes, client, fs, paths, running  # noqa: F401 - fixtures
+from tests.support.programs import program
 from tests.support.trees import contents, make_files
 
 # ruff: noqa: F811
@@ -47,6 +48,21 @@ def test_accents_match_as_macos_stores_them(fs, client):
     make_files(Path("app"), {"cle\u0301": b"secret", "x": b""})
     fs("put", "app", "t/", "--exclude", "cl\u00e9")
     assert paths(client) == ["t/x"]
+
+
+def test_accents_match_in_a_locale_without_them(fs, running, client, monkeypatch):
+    make_files(Path(), {"app/cl\u00e9": b"", "app/\u00fc/a": b"", "app/x": b"", "ignored": "\u00fc/a".encode()})
+    for key, value in {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}.items():
+        monkeypatch.setenv(key, value)
+    program(
+        "fs", "--servers", running.servers[0], "put", "app", "t/", "--exclude", "cl\u00e9", "--exclude-from", "ignored"
+    )
+    assert sorted(paths(client)) == ["t/x", "t/\u00fc/"]
+
+
+def test_a_pattern_without_the_name_of_its_source_gets_a_warning(fs, client):
+    make_files(Path(), {"a/key": b"", "b/x": b""})
+    assert b"try /*/key" in fs("put", "a", "b", "t/", "--exclude", "/key").stderr
 
 
 def test_a_whole_path_among_several_sources(fs, client, tmp_path):
