@@ -44,7 +44,6 @@ from fileserver.client.past import (
     list_known,
     version_at,
 )
-from fileserver.client.purging import purge_fully
 from fileserver.client.results import (
     File,
     FileInfo,
@@ -338,6 +337,7 @@ class Operations:
 
     async def purge(self, name: bytes | str, version: int | None = None) -> int:
         """Remove a file's kept versions and deletions for good, or one of them, and return their number."""
+
         return await self._purge(Purge(encode_name(name), ANY_VERSION if version is None else check_version(version)))
 
     async def purge_all(self, prefix: bytes | str) -> int:

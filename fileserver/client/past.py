@@ -18,7 +18,6 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import FindInstant, GetStatus, Info, ListFiles, ListRules
-from fileserver.model.skew import TOLERANCE_US
 from fileserver.model.values import replace
 from fileserver.protocol.details import date_of
 from fileserver.protocol.requests import Request
@@ -72,6 +71,8 @@ async def version_at(session: Caller, name: Name, at: When, *, is_prefix: bool) 
 
 async def _own_skew(session: Caller) -> timedelta:
     """Return how far this machine's clock is ahead of the cluster's date, if it is clearly wrong."""
+    from fileserver.model.skew import TOLERANCE_US  # noqa: PLC0415 - few programs need it
+
     before = datetime.now(UTC)
     text = expect(Status, await session.call(GetStatus())).values.get("date")  # Release 0.4.0 has none.
     after, tolerance = datetime.now(UTC), timedelta(microseconds=TOLERANCE_US)
