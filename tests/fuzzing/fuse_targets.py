@@ -73,7 +73,7 @@ class _Files:
     def release_directory(self, handle: int) -> None:
         self.handles[handle] -= 1
 
-    async def stat(self, _node: int) -> Stat:
+    async def stat(self, _process: object, _node: int) -> Stat:
         return _STAT
 
     async def set_stat(self, _process: object, _node: int, change: StatChange, _handle: int | None) -> Stat:

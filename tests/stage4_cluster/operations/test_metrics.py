@@ -49,14 +49,14 @@ async def test_responses_over_http_are_counted(five: Cluster) -> None:
     web = Web(five.port(1) + 100, five.port(1))
     before = await scrape(five, 1)
     assert web("GET", "/files/nothing").status == 404
-    assert web("NONSENSE", "/files/nothing").status == 405
+    assert web("NONSENSE", "/files/nothing").status == 501
     with web.connect() as watcher:
         watcher.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert b" 200 " in watcher.recv(1000)
         now = await scrape(five, 1)
     for name, labels in (
         ("quintet_http_responses_total", {"method": "GET", "code": "404"}),
-        ("quintet_http_responses_total", {"method": "other", "code": "405"}),
+        ("quintet_http_responses_total", {"method": "other", "code": "501"}),
         ("quintet_http_response_seconds_count", {"method": "other"}),
     ):
         earlier = before.get(name, {}).get(frozenset(labels.items()), 0)
