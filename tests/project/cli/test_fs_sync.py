@@ -679,7 +679,7 @@ def test_holes_stay_holes(fs: Run, offsets: tuple[int, ...]) -> None:
     assert (Path("out").stat().st_blocks - Path("in").stat().st_blocks) * 512 < 1 << 20
 
 
-def test_put_of_what_another_program_wrote_pushes_out_no_version(client):
+def test_put_of_what_another_program_wrote_pushes_out_no_version(fs, client):
     client.keep("written/", versions=1)
     old, _ = (client.write("written/a", each, attributes={"mode": "33188", "mtime": "1"}) for each in ("old", "new"))
     Path("a").write_text("new")

@@ -38,7 +38,7 @@ def test_a_pattern_that_begins_above_the_top_is_refused(fs, client, tmp_path, pa
     assert (paths(client), contents(Path("srv/app"))) == (["t/x"], {"key": b"secret"})
 
 
-def test_usual_patterns_may_match_nothing(client):
+def test_usual_patterns_may_match_nothing(fs, client):
     make_files(Path("srv/app"), {"key": b""})
     client.put("srv/app", "t/", exclude=["*/key", "/*/key", "srv/**/*", "src/app/key", "~$*", "*$py.class", "**//x"])
     assert paths(client) == ["t/key"]
