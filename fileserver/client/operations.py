@@ -337,7 +337,6 @@ class Operations:
 
     async def purge(self, name: bytes | str, version: int | None = None) -> int:
         """Remove a file's kept versions and deletions for good, or one of them, and return their number."""
-
         return await self._purge(Purge(encode_name(name), ANY_VERSION if version is None else check_version(version)))
 
     async def purge_all(self, prefix: bytes | str) -> int:
@@ -396,6 +395,8 @@ class Operations:
             yield At(await version_at(self.session, name, at, is_prefix=False))
 
     async def _purge(self, command: Purge) -> int:
+        from fileserver.client.purging import purge_fully  # noqa: PLC0415 - few need it
+
         return await purge_fully(command, self.session.call, self._change)
 
     async def _read_with_attributes(self, name: bytes) -> files.File:
