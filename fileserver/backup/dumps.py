@@ -20,7 +20,7 @@ from fileserver.model.names import path_of
 from fileserver.model.values import replace
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
-from fileserver.store.kept.dump_view import SEPARATOR
+from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 
 class Interrupted(NotAppliedError):

@@ -2,8 +2,8 @@
 
 The file is read twice: first to check all of it, then to send its contents. Each request can be sent again, so a server
 may fail at any time, and an interrupted restore can be repeated with the same file
-(:mod:`fileserver.store.imports`). What comes through a pipe is kept in a temporary file in between: the cluster can't
-undo an import, so nothing is sent until the backup is known to be complete.
+(:mod:`fileserver.store.tables.imports`). What comes through a pipe is kept in a temporary file in between: the cluster
+can't undo an import, so nothing is sent until the backup is known to be complete.
 
 Before the import ends, the cluster's files and kept versions are counted and compared with those of the backup.
 """
@@ -35,9 +35,9 @@ from fileserver.model.files import File, Name, without_origin
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
-from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
-from fileserver.store.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
-from fileserver.store.kept.row import HAS_CONTENT, KEPT
+from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
+from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
+from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
 
 _BUFFER_BYTES: Final = 1024 * 1024
 _ATTEMPTS: Final = 3

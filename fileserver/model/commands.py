@@ -562,7 +562,7 @@ class SetQuota:
 
 @command(15, "import")
 class BeginImport:
-    """Begin or resume loading a backup (:mod:`fileserver.store.imports`). The result is the store's version."""
+    """Begin or resume loading a backup (:mod:`fileserver.store.tables.imports`). The result is the store's version."""
 
     name: Name
     """Identifies the backup."""
@@ -584,7 +584,7 @@ class ImportFile:
 
 @command(49, "import", since=3)
 class ImportVersion:
-    """Add a kept version or a marker from a backup, after all files (:mod:`fileserver.store.kept.dump_view`)."""
+    """Add a kept version or a marker from a backup, after all files (:mod:`fileserver.store.tables.kept.dump_view`)."""
 
     name: Name
     content: Content
@@ -642,7 +642,7 @@ class ForgetDeleted:
 
 @command(50, "remove what is due", since=3)
 class RemoveDue:
-    """Remove a version, a marker or an upload if the rules say so (:mod:`fileserver.store.kept.due`).
+    """Remove a version, a marker or an upload if the rules say so (:mod:`fileserver.store.queries.due`).
 
     With neither a version nor an upload, remove the ended rule with this prefix.
     """
@@ -654,7 +654,7 @@ class RemoveDue:
 
 @command(71, "note erased", since=4)
 class NoteErased:
-    """Note how many purges a server has erased from its directory (:mod:`fileserver.store.purges`)."""
+    """Note how many purges a server has erased from its directory (:mod:`fileserver.store.tables.purges`)."""
 
     server_id: int
     purges: int
@@ -662,7 +662,7 @@ class NoteErased:
 
 @command(61, "compact", since=3)
 class Compact:
-    """Replace pieces of a file by equal content (:mod:`fileserver.store.compaction`). The file keeps its version."""
+    """Replace pieces of a file by equal content, in place (:mod:`fileserver.store.commands.compaction`)."""
 
     name: Name
     start: int

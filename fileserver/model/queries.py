@@ -254,7 +254,7 @@ class Dump:
     skips_lost: bool = False
     """Whether a `LostFile` takes the place of a file that can't be read. An empty page is then a sign of life."""
     with_kept: bool = False
-    """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.kept.dump_view`)."""
+    """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.tables.kept.dump_view`)."""
     with_origins: bool = False
     """Whether to include identities and the dates of renames, which happens from cluster version 4 on."""
 

@@ -10,20 +10,20 @@ import attrs
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
 from fileserver.model.files import Name
 from fileserver.model.rule_set import RuleSet
-from fileserver.store.blob_table import Sealer
-from fileserver.store.bucket_table import BucketTable
-from fileserver.store.checkpoint import CheckpointState
-from fileserver.store.clients import ClientTable
-from fileserver.store.date_table import DateTable
-from fileserver.store.files.file_table import FileTable
-from fileserver.store.files.history import History
-from fileserver.store.imports import Import
-from fileserver.store.kept.version_table import VersionTable
-from fileserver.store.lock_table import LockTable
-from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
-from fileserver.store.purges import Purges
-from fileserver.store.staging_table import StagingTable
-from fileserver.store.users import UserTable
+from fileserver.store.content.blob_table import Sealer
+from fileserver.store.tables.bucket_table import BucketTable
+from fileserver.store.tables.checkpoint import CheckpointState
+from fileserver.store.tables.clients import ClientTable
+from fileserver.store.tables.date_table import DateTable
+from fileserver.store.tables.files.file_table import FileTable
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.imports import Import
+from fileserver.store.tables.kept.version_table import VersionTable
+from fileserver.store.tables.lock_table import LockTable
+from fileserver.store.tables.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
+from fileserver.store.tables.purges import Purges
+from fileserver.store.tables.staging_table import StagingTable
+from fileserver.store.tables.users import UserTable
 
 
 @attrs.define(eq=False)

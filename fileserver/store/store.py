@@ -7,18 +7,19 @@ Theory of operation
 
     1. the clock advances to the time of the batch (never back),
     2. files that are due by then expire, in order of deadline; each expiry is a change with its own version,
-    3. the proposals of the batch are executed in order (:mod:`fileserver.store.executor`).
+    3. the proposals of the batch are executed in order (:mod:`fileserver.store.commands.executor`).
 
     :meth:`Store.lookup` returns one file, :meth:`Store.view` shows many as they are at one moment, and
     :meth:`Store.snapshot` saves everything.
 
-    The files are in a :class:`~fileserver.store.files.file_table.FileTable`, unfinished large contents in
-    :class:`~fileserver.store.staging_table.StagingTable`, and what clients may send again in a
-    :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a
-    :class:`~fileserver.store.files.history.History`. A :class:`~fileserver.store.users.UserTable` says who may do what,
-    and a :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still
-    uploading. Large content is in blobs (:mod:`fileserver.store.blob_table`). The versions that rules keep are in
-    :mod:`fileserver.store.kept`, and the locks of mounts in :mod:`fileserver.store.lock_table`.
+    The files are in a :class:`~fileserver.store.tables.files.file_table.FileTable`, unfinished large contents in
+    :class:`~fileserver.store.tables.staging_table.StagingTable`, and what clients may send again in a
+    :class:`~fileserver.store.tables.clients.ClientTable`. Recent changes are in a
+    :class:`~fileserver.store.tables.history.history.History`. A :class:`~fileserver.store.tables.users.UserTable` says
+    who may do what, and a :class:`~fileserver.store.tables.multipart_table.MultipartTable` has the parts of files that
+    clients are still uploading. Large content is in blobs (:mod:`fileserver.store.content.blob_table`). The versions
+    that rules keep are in :mod:`fileserver.store.tables.kept`, and the locks of mounts in
+    :mod:`fileserver.store.tables.lock_table`.
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -49,17 +50,17 @@ from fileserver.model.versions import (
     UNUSED_BYTES_COUNT_SINCE,
     VERSION_4,
 )
-from fileserver.store.blob_table import Sealer
-from fileserver.store.executor import execute_batch
-from fileserver.store.files.history import History
-from fileserver.store.files.stored_file import NO_FILE, size_in
-from fileserver.store.files.views import StoreView
+from fileserver.store.commands.executor import execute_batch
+from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
-from fileserver.store.imports import last_skipped_version
-from fileserver.store.kept.due import abort_date_us
-from fileserver.store.kept.version_table import Change
+from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
+from fileserver.store.tables.files.stored_file import NO_FILE, size_in
+from fileserver.store.tables.files.views import StoreView
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.imports import last_skipped_version
+from fileserver.store.tables.kept.version_table import Change
 
 EXPIRED_AT_ONCE: Final = 250
 """Files that expire in one step, which takes about 2 ms."""
@@ -280,8 +281,8 @@ class Store(State):
         """Return a hexadecimal digest of the state. Two stores that applied the same log have the same one.
 
         The digest covers the versions of the files instead of their contents
-        (:func:`fileserver.store.files.file_table.fingerprint`), so it takes microseconds however many files there are.
-        To detect stores with different logs, pass the ``history`` of the log
+        (:func:`fileserver.store.tables.files.file_table.fingerprint`), so it takes microseconds however many files
+        there are. To detect stores with different logs, pass the ``history`` of the log
         (:attr:`raftnode.sessions.replica.Replica.history`).
 
         While many files expire in steps, the digest remains that of the state before the first step.

@@ -63,13 +63,17 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.users import Author
 from fileserver.server.backend import machine
 from fileserver.server.backend.machine import StoreMachine
-from fileserver.store import changes, executor, handlers, kept_handlers, lock_handlers, lock_table, store, writes
-from fileserver.store import staging_table as uploads
-from fileserver.store.files import file_table
-from fileserver.store.formats import batches, columns, fields, legacy
+from fileserver.store import store
+from fileserver.store.commands import changes, executor, handlers, kept_handlers, lock_handlers
+from fileserver.store.formats import batches, columns, fields, writes
 from fileserver.store.formats.batches import BadBatch
-from fileserver.store.kept import due, past, rule_table, version_table
+from fileserver.store.formats.released import legacy
+from fileserver.store.queries import due, past
 from fileserver.store.store import Store
+from fileserver.store.tables import lock_table
+from fileserver.store.tables import staging_table as uploads
+from fileserver.store.tables.files import file_table
+from fileserver.store.tables.kept import rule_table, version_table
 from raftnode.sessions import entries, replica
 from raftnode.sessions.entries import BadEntry
 from raftnode.sessions.replica import Replica

@@ -12,7 +12,7 @@ from fileserver.lab.simulation.runs.run import run as run_trial
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links, Shape
-from fileserver.store.imports import SKIPPED_VERSIONS
+from fileserver.store.tables.imports import SKIPPED_VERSIONS
 
 SECOND_US = 1_000_000
 CALM = (

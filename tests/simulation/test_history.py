@@ -12,8 +12,8 @@ from fileserver.lab.simulation.checks.requests import Operation, Request, Violat
 from fileserver.model.commands import Append, Command, Delete, Proposal, Write
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.model.users import Author
-from fileserver.store.files.history import History
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
 from tests.simulation.batches import SECOND_US, SIZE_MAX, encode
 
 LIMITS = HistoryLimits(content_bytes=1000, changes=3)

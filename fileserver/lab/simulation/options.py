@@ -17,7 +17,7 @@ from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.server.blobs.options import BlobOptions
-from fileserver.store.files.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT
+from fileserver.store.tables.history.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT
 from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 

@@ -26,10 +26,10 @@ from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
 from fileserver.model.contents import size_of
 from fileserver.model.files import attributes_bytes
-from fileserver.store.files.history import CHANGE_BYTES, EDITED_SHARE
-from fileserver.store.files.stored_file import StoredFile, as_file
 from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RULES, USERS
 from fileserver.store.store import Store
+from fileserver.store.tables.files.stored_file import StoredFile, as_file
+from fileserver.store.tables.history.history import CHANGE_BYTES, EDITED_SHARE
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from raftnode.storage.errors import EntriesGone, LogCorrupt
 from statemachine.roles.candidacy import FOUNDING_PATIENCE

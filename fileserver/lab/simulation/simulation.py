@@ -38,8 +38,9 @@ from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.blobs import BLOCK_BYTES
 from fileserver.server.resources import compactor
 from fileserver.server.service import staging
-from fileserver.store import changes, compaction, purges, staging_table
-from fileserver.store.kept import rule_table, version_table
+from fileserver.store.commands import changes, compaction
+from fileserver.store.tables import purges, staging_table
+from fileserver.store.tables.kept import rule_table, version_table
 from raftnode.node import entry_gate
 
 WINDOW_BYTES = 150_000

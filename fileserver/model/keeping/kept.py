@@ -1,7 +1,7 @@
 """Rules that keep earlier versions, and the versions as clients see them.
 
 Under a rule, every version that is replaced, deleted, renamed away or expires is *kept*, and every deletion leaves a
-*marker*. The rule with the longest matching prefix applies. :mod:`fileserver.store.kept` does the keeping.
+*marker*. The rule with the longest matching prefix applies. :mod:`fileserver.store.tables.kept` does the keeping.
 """
 
 from __future__ import annotations

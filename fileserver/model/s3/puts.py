@@ -1,7 +1,7 @@
 """Puts: transactions that write one file if its bucket exists, as S3's PutObject does.
 
 A put means exactly what its two commands mean. It is frequent enough to have short forms: one request in the line
-protocol, and columns in the log (:mod:`fileserver.store.writes`).
+protocol, and columns in the log (:mod:`fileserver.store.formats.writes`).
 """
 
 from __future__ import annotations

@@ -19,10 +19,10 @@ from fileserver.model.files import File
 from fileserver.model.names import path_of
 from fileserver.server.backend.unavailability import upgrade_needed
 from fileserver.server.blobs.blob_store import BlobStore
-from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.kept.dump_view import SEPARATOR
 from fileserver.store.store import Store
+from fileserver.store.tables.checkpoint import CheckpointState
+from fileserver.store.tables.kept.dump_view import SEPARATOR
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 from raftnode.sessions.submissions import Submission

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from fileserver.model.blobs import Blob, BlobId
-from fileserver.store.blob_table import BlobTable
+from fileserver.store.content.blob_table import BlobTable
 
 
 class BlobCache:

@@ -12,8 +12,8 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import Content, extents_of
 from fileserver.model.names import path_of
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.store.kept.row import KEPT
 from fileserver.store.store import Store
+from fileserver.store.tables.kept.row import KEPT
 
 _FILES_AT_ONCE = 1000
 

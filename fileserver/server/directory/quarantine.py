@@ -15,8 +15,8 @@ import trio
 
 from fileserver.server.backend.comparison import Comparison
 from fileserver.server.directory.durable_file import write_durably
-from fileserver.store.imports import SKIPPED_VERSIONS
 from fileserver.store.store import Store
+from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from raftnode.storage.errors import StorageError

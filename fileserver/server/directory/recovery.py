@@ -14,8 +14,8 @@ from fileserver.server.backend.members import configuration_of
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.quarantine import require_sound
-from fileserver.store.files.history import History
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
 from raftnode.node.node import Node
 from raftnode.storage.filesystem import VerifyingFileSystem
 from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage, StorageError, StorageIdentity

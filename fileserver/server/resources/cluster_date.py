@@ -8,7 +8,7 @@ Theory of operation
     3. Neither helps if most servers start with a wrong clock. A date before that of the log is then ignored for an
        hour. A later one can't be told from an outage, so changes get it at once, but lifecycle rules wait for an hour.
 
-    The store keeps the dates of changes in order (:mod:`fileserver.store.date_table`).
+    The store keeps the dates of changes in order (:mod:`fileserver.store.tables.date_table`).
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from fileserver.model.files import DATE_US_MAX, MICROSECONDS
 from fileserver.model.skew import TOLERANCE_US
 from fileserver.model.versions import VERSION_4
 from fileserver.protocol.details import format_date
-from fileserver.store.date_table import PROBATION_US
 from fileserver.store.store import Store
+from fileserver.store.tables.date_table import PROBATION_US
 from raftnode.network.date_report import DateReport
 
 REFRESH_US: Final = 300_000_000

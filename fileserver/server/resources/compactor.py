@@ -1,4 +1,4 @@
-"""Rewrites the worst parts of patched files (:mod:`fileserver.store.compaction`), one after the other.
+"""Rewrites the worst parts of patched files (:mod:`fileserver.store.commands.compaction`), one after the other.
 
 Only the leader does so. The content goes through a staging, like that of any client.
 """
@@ -19,8 +19,8 @@ from fileserver.model.files import Name, identity_in
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
-from fileserver.store.compaction import WINDOW_BYTES, describe, is_wasteful, window_with, worst_window
-from fileserver.store.files.layout import Layout
+from fileserver.store.commands.compaction import WINDOW_BYTES, describe, is_wasteful, window_with, worst_window
+from fileserver.store.content.layout import Layout
 from raftnode.runtime import Signal
 
 LOOK_US: Final = 250_000

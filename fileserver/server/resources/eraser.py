@@ -1,4 +1,4 @@
-"""Erases purged content from this server's log and snapshots (:mod:`fileserver.store.purges`).
+"""Erases purged content from this server's log and snapshots (:mod:`fileserver.store.tables.purges`).
 
 The log continues in a new file, and new snapshots push out the older files as they always do. So the server keeps two
 snapshots at all times, and a follower that is catching up keeps what it needs. Blobs go by themselves.

@@ -1,4 +1,4 @@
-"""Proposes the removal of whatever the rules say is due (:mod:`fileserver.store.kept.due`).
+"""Proposes the removal of whatever the rules say is due (:mod:`fileserver.store.queries.due`).
 
 Only the leader searches. A search that finds nothing takes a few percent of its time, however large the store is, so
 with a million files under rules, a version can outlast its limit by an hour.
@@ -18,7 +18,7 @@ from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.kept.due import Due
+from fileserver.store.queries.due import Due
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime

@@ -16,9 +16,9 @@ import attrs
 from fileserver.model.commands import DECLARATIONS, Command, ForgetContent, ForgetDeleted, Proposal
 from fileserver.model.events import EventKind
 from fileserver.server.resources.own_batches import execute_batch
-from fileserver.store.files.history import GRACE_US
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import GRACE_US
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say, Signal
 

@@ -1,7 +1,7 @@
 """Signs clients in, enforces their request limits, and keeps the audit log.
 
-What clients may change is decided where changes are applied (:mod:`fileserver.store.changes`). What they may read is
-decided by the users of this server's store, once that is recent enough.
+What clients may change is decided where changes are applied (:mod:`fileserver.store.commands.changes`). What they may
+read is decided by the users of this server's store, once that is recent enough.
 """
 
 from __future__ import annotations

@@ -8,8 +8,8 @@ from fileserver.model.commands import Cas, Compact, ImportFile, ImportVersion, P
 from fileserver.model.files import Name
 from fileserver.model.users import Author
 from fileserver.server.service.piece_queue import FileCommand
-from fileserver.store.kept.version_table import Change
 from fileserver.store.store import Store
+from fileserver.store.tables.kept.version_table import Change
 
 
 def is_denied(store: Store, author: Author | None, command: FileCommand) -> bool:

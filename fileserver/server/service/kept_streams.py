@@ -19,8 +19,8 @@ from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST, Account
-from fileserver.store.kept.listings import all_versions, readable_versions
-from fileserver.store.kept.past import Past
+from fileserver.store.queries.listings import all_versions, readable_versions
+from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 
 Pages: TypeAlias = Generator[StreamItem | None, None, StreamItem | Error | None]

@@ -64,9 +64,9 @@ from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.links import LinkSigner
-from fileserver.store.kept.listings import find_version
-from fileserver.store.kept.past import Past
-from fileserver.store.lock_handlers import visible_claims
+from fileserver.store.commands.lock_handlers import visible_claims
+from fileserver.store.queries.listings import find_version
+from fileserver.store.queries.past import Past
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
 _NAMES_SEARCHED_PER_COST: Final = 12

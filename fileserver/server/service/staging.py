@@ -1,10 +1,10 @@
 """Proposals with large content, which goes ahead of them while it arrives.
 
 A large file in one log entry would hold up heartbeats and everyone else's changes. So its content is cut into blobs.
-A small `StageBlob` command promises each (:mod:`fileserver.store.staging_table`), and the backend then brings its bytes
-to a majority. Small content that comes with it goes through the log, in `StagePiece` commands. The client is charged
-for each piece, and has to wait while several are queued. The proposal itself follows when all of that is done, and
-names the blobs. If anything fails, a `DropStaging` frees them, and the rest of the content is discarded.
+A small `StageBlob` command promises each (:mod:`fileserver.store.tables.staging_table`), and the backend then brings
+its bytes to a majority. Small content that comes with it goes through the log, in `StagePiece` commands. The client is
+charged for each piece, and has to wait while several are queued. The proposal itself follows when all of that is done,
+and names the blobs. If anything fails, a `DropStaging` frees them, and the rest of the content is discarded.
 
 Content is also discarded if it lacks a permission or exceeds a quota. The refusal still comes from the log, since the
 request may repeat one that has succeeded, and a delayed copy of it must not succeed later.
@@ -41,7 +41,7 @@ from fileserver.server.service.early_refusal import competing_bytes, exceeds_quo
 from fileserver.server.service.piece_queue import PiecePipeline, QueuedPiece, Step, without_content
 from fileserver.server.service.scheduler import BLOB_BYTES_PER_COST, BUDGET_MIN, REPLICATED_BYTES_PER_COST, Scheduler
 from fileserver.server.service.staging_memory import StagingMemory
-from fileserver.store.staging_table import IDLE_SECONDS
+from fileserver.store.tables.staging_table import IDLE_SECONDS
 
 PIECES_IN_FLIGHT_MAX: Final = 16
 """For all stagings together, except that each may always have one."""

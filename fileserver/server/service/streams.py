@@ -3,8 +3,8 @@
 A stream is a generator that the connection advances in its turns. It yields a page, or an error as its last item, or
 None when it has to wait for the caller's ``resume``. Closing it releases what it holds.
 
-Lists and dumps show the files as they were at one instant, through a view (:mod:`fileserver.store.files.views`). An
-open view slows down every change, and needs memory for files that change before it gets to them. So their number is
+Lists and dumps show the files as they were at one instant, through a view (:mod:`fileserver.store.tables.files.views`).
+An open view slows down every change, and needs memory for files that change before it gets to them. So their number is
 limited.
 """
 
@@ -41,9 +41,9 @@ from fileserver.server.service.caller import Caller
 from fileserver.server.service.kept_streams import KeptStreams, Pages
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST
-from fileserver.store.files.views import StoreView
-from fileserver.store.kept.dump_view import DumpView
-from fileserver.store.kept.row_index import RowIndex
+from fileserver.store.tables.files.views import StoreView
+from fileserver.store.tables.kept.dump_view import DumpView
+from fileserver.store.tables.kept.row_index import RowIndex
 
 PAGE_ITEMS: Final = 300
 PAGE_BYTES: Final = 256 * 1024

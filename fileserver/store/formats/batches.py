@@ -5,7 +5,7 @@ Theory of operation
     the byte 3, the size of the rest (4 bytes), and the rest as an LZ4 block. Numbers are little-endian.
 
     A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 64 are runs of that many plain writes
-    (:mod:`fileserver.store.writes`), by column. Each bit of the kind adds columns::
+    (:mod:`fileserver.store.formats.writes`), by column. Each bit of the kind adds columns::
 
         always   names, content
         1        exptimes
@@ -29,10 +29,11 @@ Theory of operation
 
     Kind 129 is followed by the date of the batch, in microseconds since 1970; its count is 8.
 
-    A batch that uses promised blobs (:mod:`fileserver.store.staging_table`) has a prefix: the byte 4, the number of
-    these blobs (4 bytes), and their ids. Servers read the prefix before they save the entry, and ignore it afterwards.
+    A batch that uses promised blobs (:mod:`fileserver.store.tables.staging_table`) has a prefix: the byte 4, the number
+    of these blobs (4 bytes), and their ids. Servers read the prefix before they save the entry, and ignore it
+    afterwards.
 
-    Before `TYPED_BATCHES_SINCE`, batches have the format of :mod:`fileserver.store.formats.legacy`.
+    Before `TYPED_BATCHES_SINCE`, batches have the format of :mod:`fileserver.store.formats.released.legacy`.
 
 Invariants
     Whatever `decode_batch` returns is safe to execute, and it accepts whatever `encode_batch` returns.
@@ -64,12 +65,12 @@ from fileserver.model.files import (
 )
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, PUTS_SINCE, TYPED_BATCHES_SINCE
-from fileserver.store.files.file_table import FEW_ATTRIBUTES
-from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
-from fileserver.store.writes import Writes, put_keys, run_type
+from fileserver.store.formats.released import legacy
+from fileserver.store.formats.writes import Writes, put_keys, run_type
+from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
 
 __all__ = ["BadBatch", "Payload", "Writes", "blobs_in", "decode_batch", "encode_batch", "with_blobs"]
 

@@ -9,7 +9,7 @@ Theory of operation
                  number of the last run, and how many changes have replaced content that is in a run
     ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
                  content is in the pieces before, and an edited run also has its successor and its cost
-    ``CHANGES``  rows of the history (:data:`fileserver.store.files.history.Row`). A row of writes lacks its deadlines
+    ``CHANGES``  rows of the history (`Row`). A row of writes lacks its deadlines
                  and clients if both are empty
     ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
     ``SPANS``    the first and last versions of transactions, in turn
@@ -36,10 +36,6 @@ import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, Content, Rope, pieces_of, size_of
 from fileserver.model.events import EventKind
-from fileserver.store.files.history import WRITES_FIELDS, History, Row
-from fileserver.store.files.runs import Run, RunTable
-from fileserver.store.files.stored_file import StoredFile
-from fileserver.store.files.transaction_spans import TransactionSpans
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
@@ -57,6 +53,10 @@ from fileserver.store.formats.snapshot_chunks import (
     piece_chunks,
     require_numbers,
 )
+from fileserver.store.tables.files.stored_file import StoredFile
+from fileserver.store.tables.history.history import WRITES_FIELDS, History, Row
+from fileserver.store.tables.history.runs import Run, RunTable
+from fileserver.store.tables.history.transaction_spans import TransactionSpans
 
 RUN_FIELDS: Final = 4
 """The number of fields of a ``RUN``, without the name."""

@@ -6,7 +6,7 @@
 ``ROWS``    for each row in order an array of its fields, without the attributes, followed by ``[key, value]`` pairs.
             Content is as in ``FILES``: a number can stand for earlier content, `IN_PLAIN` or, in the first row,
             `IN_PIECES`
-``PURGED``  after the history: a pair for each entry of :attr:`~fileserver.store.files.history.History.purged`
+``PURGED``  after the history: a pair for each entry of :attr:`~fileserver.store.tables.history.history.History.purged`
 ==========  ==========================================================================================================
 """
 
@@ -21,7 +21,6 @@ from fileserver.model.contents import PIECE_BYTES, content_of, group_up_to, piec
 from fileserver.model.files import attributes_bytes
 from fileserver.model.names import path_of
 from fileserver.model.rule_set import RuleSet
-from fileserver.store.files.file_table import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.snapshot_chunks import (
@@ -34,10 +33,11 @@ from fileserver.store.formats.snapshot_chunks import (
     piece_chunks,
     require_numbers,
 )
-from fileserver.store.kept.dump_view import is_complete
-from fileserver.store.kept.row import NUMBERS, Row
-from fileserver.store.kept.row_index import RowIndex
 from fileserver.store.state import State
+from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, shared_attribute
+from fileserver.store.tables.kept.dump_view import is_complete
+from fileserver.store.tables.kept.row import NUMBERS, Row
+from fileserver.store.tables.kept.row_index import RowIndex
 
 _ROW_BYTES: Final = 250
 """What a row counts besides its name, content and attributes. It also limits the work for one chunk."""

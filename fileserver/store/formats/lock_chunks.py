@@ -9,7 +9,7 @@ import cbor2
 
 from fileserver.model.file_locks import SPANS_MAX, encode_spans, parse_spans
 from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot
-from fileserver.store.lock_table import Held, Lease, LockTable
+from fileserver.store.tables.lock_table import Held, Lease, LockTable
 
 _LEASES_PER_CHUNK: Final = 256
 _CLAIMS_PER_CHUNK: Final = 32

@@ -30,7 +30,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.files import File, flags_of, with_flags
-from fileserver.store.formats.legacy import content_in_result
+from fileserver.store.formats.released.legacy import content_in_result
 
 CONTENT_BYTES_MAX: Final = 20
 """The length of the greatest result of an `Increment`."""

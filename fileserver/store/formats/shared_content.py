@@ -20,9 +20,9 @@ from fileserver.model.blobs import Blob, BlobId, Extent, is_blob
 from fileserver.model.contents import PIECE_BYTES, Piece, Rope
 from fileserver.model.files import Attributes
 from fileserver.model.versions import BLOB_COLUMNS_SINCE, REAL_FILES_SINCE
-from fileserver.store.blob_table import Sealer
-from fileserver.store.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
+from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
 
 SHARED_BYTES_MIN: Final = 1024
 """Smaller content takes about as much memory as the rest of a file."""

@@ -27,9 +27,6 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
-from fileserver.store.date_table import DateTable
-from fileserver.store.files.history import History
-from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.history_chunks import (
@@ -46,6 +43,7 @@ from fileserver.store.formats.history_chunks import (
 )
 from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
+from fileserver.store.formats.released import legacy
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
@@ -97,9 +95,11 @@ from fileserver.store.formats.snapshot_chunks import (
     require_numbers,
     user_chunks,
 )
-from fileserver.store.imports import Import
-from fileserver.store.staging_table import StagedContent
 from fileserver.store.state import State
+from fileserver.store.tables.date_table import DateTable
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.imports import Import
+from fileserver.store.tables.staging_table import StagedContent
 
 FILES_PER_CHUNK: Final = 512
 CLIENTS_PER_CHUNK: Final = 1024

@@ -38,7 +38,7 @@ Theory of operation
     ==============  ==================================================================================================
 
     Here and in ``PIECES``, a number can stand for earlier content (:mod:`fileserver.store.formats.shared_content`).
-    The digest is that of :class:`fileserver.store.files.file_table.FileTable`.
+    The digest is that of :class:`fileserver.store.tables.files.file_table.FileTable`.
 """
 
 from __future__ import annotations
@@ -53,11 +53,11 @@ import cbor2
 from fileserver.model.contents import PIECE_BYTES, Rope, pieces_of
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of
 from fileserver.model.multipart import MultipartUpload
-from fileserver.store.clients import LastChange
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
-from fileserver.store.users import UserTable
+from fileserver.store.tables.clients import LastChange
+from fileserver.store.tables.users import UserTable
 
 FORMAT: Final = 4
 HEADER: Final = 1

@@ -6,8 +6,8 @@ from contextlib import AbstractContextManager
 from unittest.mock import patch
 
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.store.bucket_table import BucketTable
 from fileserver.store.state import State
+from fileserver.store.tables.bucket_table import BucketTable
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _PUBLISHING = "publishers=3 keepers=0 users=1 watchers=0 clients=2 think-us=100000 folders=0.4 files=2 old-servers=0"

@@ -10,7 +10,7 @@ from unittest.mock import patch
 from fileserver.server.resources import cluster_date
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.pruner import Pruner
-from fileserver.store.date_table import DateTable
+from fileserver.store.tables.date_table import DateTable
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _KEEPERS = "faults=none servers=3 keepers=2 folders=0.5 think-us=100000 files=2"

@@ -23,9 +23,9 @@ from fileserver.server.backend.machine import SUPPORTED
 from fileserver.server.frontends.transactions import Transaction
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.caller import Caller
-from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS
+from fileserver.store.tables.history.history import History
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 

@@ -11,12 +11,12 @@ from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.model.commands import Proposal, Rename, RenameAll, Result
 from fileserver.model.files import File
 from fileserver.model.users import ALL_RIGHTS
-from fileserver.store import changes, executor, handlers
-from fileserver.store.changes import Changes
-from fileserver.store.files import views
-from fileserver.store.files.history import History
-from fileserver.store.files.transaction_spans import TransactionSpans
+from fileserver.store.commands import changes, executor, handlers
+from fileserver.store.commands.changes import Changes
 from fileserver.store.formats.batches import Payload
+from fileserver.store.tables.files import views
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.transaction_spans import TransactionSpans
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 

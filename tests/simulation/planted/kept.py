@@ -10,12 +10,12 @@ from unittest.mock import patch
 import attrs
 
 from fileserver.model.rule_set import RuleSet
-from fileserver.store.kept.due import Due
-from fileserver.store.kept.past import Past
-from fileserver.store.kept.row import Row
-from fileserver.store.kept.rule_table import RuleTable
-from fileserver.store.kept.version_table import Change, VersionTable
-from fileserver.store.purges import Purges
+from fileserver.store.queries.due import Due
+from fileserver.store.queries.past import Past
+from fileserver.store.tables.kept.row import Row
+from fileserver.store.tables.kept.rule_table import RuleTable
+from fileserver.store.tables.kept.version_table import Change, VersionTable
+from fileserver.store.tables.purges import Purges
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _KEEPING = "keepers=2 users=0 watchers=0 clients=2 think-us=200000 expires=0.3 pipelined=0.3 transactions=0.3"

@@ -11,8 +11,8 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.server.directory import new_cluster
 from fileserver.server.directory.new_cluster import NewCluster
 from fileserver.server.directory.replay import replay
-from fileserver.store import imports
 from fileserver.store.store import Store
+from fileserver.store.tables import imports
 from raftnode.sessions.replica import Replica
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
 from statemachine.interface.events import EntriesRun

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
-from fileserver.store import changes
-from fileserver.store.multipart_table import MultipartTable
+from fileserver.store.commands import changes
+from fileserver.store.tables.multipart_table import MultipartTable
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _UPLOADS = "faults=none uploaders=2 think-us=100000"

@@ -10,9 +10,9 @@ from unittest.mock import patch
 import cbor2
 
 from fileserver.lab.simulation.cluster.server import AnyConnection
-from fileserver.store.files.runs import RunTable
 from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, IN_RUNS, REPLACED, RUN, SPANS, WRITES
 from fileserver.store.store import Store
+from fileserver.store.tables.history.runs import RunTable
 from raftnode.sessions.replica import Machine
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer

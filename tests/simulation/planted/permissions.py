@@ -9,7 +9,7 @@ import cbor2
 from fileserver.model.users import ALL_RIGHTS, Author, Rights
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, FLAGGED, QUOTAS, USERS
 from fileserver.store.store import Store
-from fileserver.store.users import UserTable
+from fileserver.store.tables.users import UserTable
 from raftnode.sessions.replica import Machine
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer

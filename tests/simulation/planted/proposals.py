@@ -15,13 +15,13 @@ from fileserver.model.users import Author
 from fileserver.server.service import batches as service_batches
 from fileserver.server.service import staging
 from fileserver.server.service.scheduler import Scheduler
-from fileserver.store import executor
-from fileserver.store.changes import Changes
-from fileserver.store.clients import ClientTable
-from fileserver.store.files.file_table import FileTable
+from fileserver.store.commands import executor
+from fileserver.store.commands.changes import Changes
 from fileserver.store.formats import batches
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
+from fileserver.store.tables.clients import ClientTable
+from fileserver.store.tables.files.file_table import FileTable
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _USERS = "faults=none users=3 think-us=100000 flagged=0.0"

@@ -13,8 +13,8 @@ from fileserver.server.blobs.receiver import BlobReceiver
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.server.service import batches
 from fileserver.server.service.staging import Stagings
-from fileserver.store.files.file_table import FileTable
-from fileserver.store.staging_table import StagingTable
+from fileserver.store.tables.files.file_table import FileTable
+from fileserver.store.tables.staging_table import StagingTable
 from raftnode.node.entry_gate import EntryGate
 from tests.simulation.planted.buggy_server import BuggyServer
 

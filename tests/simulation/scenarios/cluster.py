@@ -30,9 +30,9 @@ from fileserver.lab.simulation.simulation import Simulation
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Link
 from fileserver.model.commands import Proposal, Write
-from fileserver.store.files.history import HISTORY_BYTES_DEFAULT
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import HISTORY_BYTES_DEFAULT
 from raftnode.network import codec
 from raftnode.sessions.replica import Results
 from raftnode.sessions.submissions import Submission

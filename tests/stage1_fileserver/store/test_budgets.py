@@ -17,10 +17,10 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, Invalid, Reason
-from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.formats.results import pack_results, unpack_results
 from fileserver.store.formats.snapshot_chunks import IN_RUNS, BadSnapshot
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
     MAX_FILE_BYTES,
     append,

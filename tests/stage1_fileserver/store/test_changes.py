@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.model.errors import DENIED
 from fileserver.model.users import Rights
-from fileserver.store.changes import Changes
+from fileserver.store.commands.changes import Changes
 from fileserver.store.refused import Refused
 from tests.stage1_fileserver.store.store_commands import new_store, run, write
 

@@ -12,9 +12,9 @@ import pytest
 from fileserver.model.commands import ANY_VERSION, Extend, ImportFile, Increment, Prepend, Proposal, Write
 from fileserver.model.contents import PIECE_BYTES, pieces_of
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SHORT_NAME_BYTES_MAX
-from fileserver.store.files.history import History
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import END, REPLACED, BadSnapshot
+from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.store.store_commands import (
     append,
     begin_import,

@@ -23,14 +23,14 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES, as_content, extents_of, pieces_of, unused_bytes
 from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, OVERLOADED, TOO_LARGE, Invalid, Reason
 from fileserver.model.events import EventKind
-from fileserver.store.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window
-from fileserver.store.files.history import EDITED_SHARE, History
-from fileserver.store.files.layout import Layout
-from fileserver.store.kept.dump_view import has_undo_record
-from fileserver.store.kept.listings import readable_versions
-from fileserver.store.kept.past import Past
-from fileserver.store.kept.row import EDITED, KEPT
+from fileserver.store.commands.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window
+from fileserver.store.content.layout import Layout
+from fileserver.store.queries.listings import readable_versions
+from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import EDITED_SHARE, History
+from fileserver.store.tables.kept.dump_view import has_undo_record
+from fileserver.store.tables.kept.row import EDITED, KEPT
 from tests.stage1_fileserver.store.store_commands import (
     MAX_FILE_BYTES,
     SECOND_US,
@@ -150,7 +150,7 @@ def test_patches_in_a_row_become_blobs_but_scattered_ones_do_not():
 
 
 def test_patches_wait_while_compaction_is_far_behind(monkeypatch):
-    monkeypatch.setattr("fileserver.store.changes.PATCHED_PIECES_MAX", 1)
+    monkeypatch.setattr("fileserver.store.commands.changes.PATCHED_PIECES_MAX", 1)
     store, _ = store_with(PIECE_BYTES + 1)
     assert run(store, patch(9, b"x"), patch(99, b"x"), truncate(PIECE_BYTES)) == [2, OVERLOADED, 3]
     assert run(store, *compaction(store), patch(99, b"x"))[-1] == 4
@@ -276,7 +276,7 @@ def test_a_file_that_is_created_or_emptied_and_then_patched_is_one_version():
 
 
 def test_some_versions_are_whole_so_that_reading_stays_fast(monkeypatch):
-    monkeypatch.setattr("fileserver.store.kept.version_table.RECORDS_MAX", 100)
+    monkeypatch.setattr("fileserver.store.tables.kept.version_table.RECORDS_MAX", 100)
     store, _ = store_with(9, keep())
     run(store, *[patch(1, b"x")] * 250)
     assert [row.id for row in store.kept.index.rows_of(NAME, mask=KEPT) if not row.flags & EDITED] == [101, 202]

@@ -7,8 +7,8 @@ import pytest
 from fileserver.model.commands import CopyStaging, Proposal, Staged, Write
 from fileserver.model.errors import STAGING_LOST
 from fileserver.store import store as store_module
-from fileserver.store.files.file_table import DUE_FILES_SEARCHED
 from fileserver.store.store import Store
+from fileserver.store.tables.files.file_table import DUE_FILES_SEARCHED
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,

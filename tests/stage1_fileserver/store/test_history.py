@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, cut, join_contents, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File
-from fileserver.store.files.history import CHANGE_BYTES, History
+from fileserver.store.tables.history.history import CHANGE_BYTES, History
 from tests.stage1_fileserver.store.store_commands import (
     joined,
 )

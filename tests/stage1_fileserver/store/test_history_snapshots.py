@@ -9,7 +9,6 @@ import pytest
 
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.users import Author
-from fileserver.store.files.history import History
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     CHANGES,
@@ -22,6 +21,7 @@ from fileserver.store.formats.snapshot_chunks import (
     BadSnapshot,
 )
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.store.store_commands import (
     append,
     by,

@@ -35,9 +35,9 @@ from fileserver.model.files import (
     with_flags,
     without_origin,
 )
-from fileserver.store.files.history import History
-from fileserver.store.kept.past import Past
+from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,

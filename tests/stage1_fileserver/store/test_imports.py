@@ -21,8 +21,8 @@ from fileserver.model.errors import (
 from fileserver.model.files import File, with_flags
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author, hash_token
-from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS
 from fileserver.store.store import Store
+from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,

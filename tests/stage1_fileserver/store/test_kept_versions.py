@@ -48,14 +48,14 @@ from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author
-from fileserver.store.files.history import History
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import ROWS, RULES, BadSnapshot, decode_chunk
-from fileserver.store.kept.due import Due
-from fileserver.store.kept.dump_view import SEPARATOR, DumpView, gap_without
-from fileserver.store.kept.listings import all_versions, find_version, readable_versions
-from fileserver.store.kept.past import Past
+from fileserver.store.queries.due import Due
+from fileserver.store.queries.listings import all_versions, find_version, readable_versions
+from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.kept.dump_view import SEPARATOR, DumpView, gap_without
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -306,7 +306,7 @@ def test_limits_stay_unless_they_are_given_or_the_rule_has_ended(store):
     ],
 )
 def test_what_is_refused(store, command, reason, monkeypatch):
-    monkeypatch.setattr("fileserver.store.kept_handlers.RULES_MAX", 1)
+    monkeypatch.setattr("fileserver.store.commands.kept_handlers.RULES_MAX", 1)
     assert run(store, propose(command))[0].reason is reason
 
 
@@ -380,7 +380,7 @@ def test_no_instant_shows_half_of_a_transaction(store):
 
 
 def test_the_past_is_known_from_the_rule_on_and_a_purge_ends_only_that_of_its_folders(store, monkeypatch):
-    monkeypatch.setattr("fileserver.store.kept.rule_table.NAMES_WITH_GAPS_MAX", 1)
+    monkeypatch.setattr("fileserver.store.tables.kept.rule_table.NAMES_WITH_GAPS_MAX", 1)
     run(store, write(b"s/x/1"), write(b"s/y/1"), write(b"s/x/1"), write(b"s/y/1"), propose(Purge(b"s/x/1")))
     assert [state_at(store, prefix, 3) for prefix in (b"s/", b"s/y/", b"")] == [Gone(4), {b"s/y/1": b""}, Gone(5)]
     assert (state_at(store, b"s/y/", 0), Past(store).file(b"s/x/1", 3)) == (Gone(1), Gone(4))
@@ -389,7 +389,7 @@ def test_the_past_is_known_from_the_rule_on_and_a_purge_ends_only_that_of_its_fo
 
 
 def test_no_removal_hides_an_instant_whose_versions_are_all_there(store, monkeypatch):
-    monkeypatch.setattr("fileserver.store.kept.rule_table.NAMES_WITH_GAPS_MAX", 2)
+    monkeypatch.setattr("fileserver.store.tables.kept.rule_table.NAMES_WITH_GAPS_MAX", 2)
     run(store, keep(seconds=9), keep(b"s/cache/", versions=1), write(b"s/a", b"good"), propose(Purge(b"s/a")))
     run(store, write(b"s/b"), date_us=TODAY_US + 1)
     for n in range(30):
@@ -422,7 +422,7 @@ def test_a_revert_is_one_transaction_that_moves_no_content_and_can_be_undone(sto
 
 
 def test_a_revert_that_is_impossible_changes_nothing(store, monkeypatch):
-    monkeypatch.setattr("fileserver.store.changes.BY_PREFIX_FILES_MAX", 1)
+    monkeypatch.setattr("fileserver.store.commands.changes.BY_PREFIX_FILES_MAX", 1)
     run(store, write(b"s/b"), write(b"s/c"))
     too_early = once(b"c", 1, propose(RevertAll(b"s/", 0)))
     assert run(store, too_early, propose(RevertAll(b"s/", 1))) == [Gone(1), Invalid(Reason.TOO_MANY_CHANGED, (1,))]
@@ -643,8 +643,8 @@ def test_a_checkpoint_has_the_kept_versions(store):
 
 @pytest.mark.parametrize("seed", range(6))
 def test_the_past_is_exact_or_unknown(seed, monkeypatch):
-    monkeypatch.setattr("fileserver.store.kept.row_index.BUCKET_ROWS_MAX", 6)
-    monkeypatch.setattr("fileserver.store.kept.row_index.BUCKET_ROWS_MIN", 2)
+    monkeypatch.setattr("fileserver.store.tables.kept.row_index.BUCKET_ROWS_MAX", 6)
+    monkeypatch.setattr("fileserver.store.tables.kept.row_index.BUCKET_ROWS_MIN", 2)
     chance, store, is_gentle = random.Random(seed), new_store(History(3000, 1)), seed < 2
     names = [b"s/a", b"s/a%20b", b"s/a%", b"s/a!", b"s/d/a", b"s/d/b", b"t"]
     run(store, keep(), quota(b"s/a%", 1 << 30))

@@ -8,11 +8,11 @@ import pytest
 from fileserver.model.commands import Aborted, CheckIdentity, CheckLease, Proposal, ResumeLease, SetLease, SetLocks
 from fileserver.model.errors import DENIED, IMPORTING, LEASE_LOST, LOCKED, Invalid, Reason
 from fileserver.model.file_locks import LEASE_SECONDS_MAX, SPANS_MAX, encode_spans
-from fileserver.store import lock_table
+from fileserver.store.commands.lock_handlers import visible_claims
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot
-from fileserver.store.lock_handlers import visible_claims
 from fileserver.store.store import Store
+from fileserver.store.tables import lock_table
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     begin_import,

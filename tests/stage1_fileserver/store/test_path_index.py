@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from sortedcontainers import SortedList
 
 from fileserver.model.names import AFTER_ALL_PATHS, path_of
-from fileserver.store.files import path_index
+from fileserver.store.tables.files import path_index
 
 names = st.lists(st.sampled_from([b"a", b"!", b" ", b"%20", b"%", b"%C2%A0"]), max_size=3).map(b"".join)
 LETTERS = [bytes([letter]) for letter in b"abcdefghij"]

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from fileserver.model.commands import ForgetContent, ForgetDeleted
 from fileserver.model.contents import PIECE_BYTES, extents_of
 from fileserver.model.events import EventKind
-from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,

@@ -12,11 +12,11 @@ from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId
 from fileserver.model.commands import ForgetContent, Increment, Prepend
 from fileserver.model.contents import PIECE_BYTES, bytes_of, extents_of, pieces_of
 from fileserver.model.errors import STAGING_LOST
-from fileserver.store.blob_table import FROZEN_AT_ONCE, BlobTable
-from fileserver.store.files.history import GRACE_US, History
+from fileserver.store.content.blob_table import FROZEN_AT_ONCE, BlobTable
 from fileserver.store.formats.columns import pack_numbers
 from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_RUNS, PIECES, PLAIN, ROPE, RUN, BadSnapshot
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
     append,
     begin_import,

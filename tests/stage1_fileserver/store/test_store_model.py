@@ -16,9 +16,9 @@ from fileserver.model.commands import (
     content_in,
 )
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.store.files.history import History
-from fileserver.store.files.views import StoreView
 from fileserver.store.formats.snapshot import StoreSnapshot
+from fileserver.store.tables.files.views import StoreView
+from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,

@@ -9,8 +9,8 @@ import pytest
 from fileserver.model.commands import (
     Proposal,
 )
-from fileserver.store.files.views import SAVED_FILE_BYTES, StoreView
 from fileserver.store.store import Store
+from fileserver.store.tables.files.views import SAVED_FILE_BYTES, StoreView
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,

@@ -12,7 +12,7 @@ from fileserver.model.commands import Aborted, Cas, Proposal, RemoveUser, SetRul
 from fileserver.model.errors import NOT_FOUND, WrongVersion
 from fileserver.model.s3.puts import put_of
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
-from fileserver.store.executor import execute
+from fileserver.store.commands.executor import execute
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,

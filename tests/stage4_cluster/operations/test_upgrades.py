@@ -207,7 +207,8 @@ NEXT_RELEASE = release_with(
 )
 WITHOUT_CHECKPOINTS = release_with(
     "from fileserver.model.commands import Checkpoint\n"
-    "from fileserver.store.formats import batches, legacy\n"
+    "from fileserver.store.formats import batches\n"
+    "from fileserver.store.formats.released import legacy\n"
     "for each in batches, legacy:\n"
     "    each._COMMANDS = {tag: kind for tag, kind in each._COMMANDS.items() if kind is not Checkpoint}"
 )

@@ -32,7 +32,7 @@ from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import FIRST_RELEASES, REAL_FILES_SINCE, VERSION_4
-from fileserver.store.kept.dump_view import SEPARATOR
+from fileserver.store.tables.kept.dump_view import SEPARATOR
 from raftnode.network.tls.files import TlsFiles
 
 _UPGRADE: Final = "start all servers of the cluster, with release {} or later"

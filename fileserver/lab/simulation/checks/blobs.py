@@ -13,8 +13,8 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.blobs import Blob, BlobId, BlobIds
 from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
 from fileserver.model.files import File, identity_in
-from fileserver.store.kept.row import EDITED, KEPT, Row
 from fileserver.store.store import Store
+from fileserver.store.tables.kept.row import EDITED, KEPT, Row
 
 
 class BlobBytes(dict[BlobId, bytes]):

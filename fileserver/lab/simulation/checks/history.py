@@ -28,7 +28,7 @@ from fileserver.lab.simulation.checks.requests import Request, Violation
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
-from fileserver.store.files.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
+from fileserver.store.tables.history.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
 
 WORDS = {kind: kind.name.lower().encode() for kind in EventKind}
 

@@ -9,8 +9,8 @@ from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.keeping.kept import VersionKind
-from fileserver.store.kept.row import BARE, KEPT, MARKER, NULL, Row
 from fileserver.store.store import Store
+from fileserver.store.tables.kept.row import BARE, KEPT, MARKER, NULL, Row
 
 
 def _unknown(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, int]]:

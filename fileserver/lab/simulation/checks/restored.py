@@ -15,7 +15,7 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.contents import Content, bytes_of
 from fileserver.model.errors import Gone
 from fileserver.model.rule_set import skipped_between
-from fileserver.store.kept.past import Past
+from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 
 _RESTORED = 0

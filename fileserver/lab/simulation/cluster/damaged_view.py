@@ -10,7 +10,7 @@ import attrs
 from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.model.contents import as_content
 from fileserver.model.files import File
-from fileserver.store.files.views import StoreView
+from fileserver.store.tables.files.views import StoreView
 
 
 @attrs.define

@@ -48,9 +48,9 @@ from fileserver.server.service.access import AccessControl
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.service import Service
-from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Payload, blobs_in
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.date_report import DateReport

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.server.blobs.cache import BlobCache
-from fileserver.store.blob_table import BlobTable
+from fileserver.store.content.blob_table import BlobTable
 
 
 class Server:

@@ -17,7 +17,7 @@ from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.scrubber import Scrubber
 from fileserver.server.blobs.writer import BlobWriter
-from fileserver.store.blob_table import SLICES
+from fileserver.store.content.blob_table import SLICES
 from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth

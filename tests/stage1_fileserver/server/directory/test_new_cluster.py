@@ -13,7 +13,7 @@ from fileserver.model.commands import Proposal, Write
 from fileserver.server.directory.new_cluster import make_new_cluster
 from fileserver.server.directory.replay import replay
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.imports import SKIPPED_VERSIONS
+from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from raftnode.sessions.entries import encode_batch as encode_entry
 from raftnode.sessions.entries import encode_open_session
 from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival

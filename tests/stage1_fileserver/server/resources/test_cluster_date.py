@@ -9,11 +9,11 @@ from fileserver.model.keeping.kept import DAY_US, RuleState
 from fileserver.model.skew import describe_skew
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.resources.cluster_date import ClusterDate
-from fileserver.store.date_table import LEAPS_MAX
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.kept.due import Due
-from fileserver.store.kept.listings import readable_versions
+from fileserver.store.queries.due import Due
+from fileserver.store.queries.listings import readable_versions
 from fileserver.store.store import Store
+from fileserver.store.tables.date_table import LEAPS_MAX
 from raftnode.network.date_report import DateReport
 
 SECOND_US = 1_000_000

@@ -18,7 +18,7 @@ from fileserver.server.alone import serve_alone
 from fileserver.server.resources import memory_watch
 from fileserver.server.resources.free_memory import FreeMemory, Memory
 from fileserver.server.resources.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
-from fileserver.store.executor import execute
+from fileserver.store.commands.executor import execute
 from fileserver.store.store import Store
 from tests.support.protocol_client import close_clients, connect
 

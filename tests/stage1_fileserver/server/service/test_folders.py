@@ -10,7 +10,7 @@ import pytest
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, TRANSACTION_COMMANDS_MAX, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from fileserver.server.service.service import Service
-from fileserver.store.files.history import History
+from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.protocol.test_details import attributes
 from tests.support.fake_backend import Client
 

@@ -9,8 +9,8 @@ import pytest
 from fileserver.model.commands import Delete, Write
 from fileserver.server.service.scheduler import BUDGET_MAX, ITEM_COST, PASS_BUDGET
 from fileserver.server.service.streams import COLLECTED_MAX, PAGE_ITEMS
-from fileserver.store.files.file_table import FileTable
-from fileserver.store.files.views import StoreView
+from fileserver.store.tables.files.file_table import FileTable
+from fileserver.store.tables.files.views import StoreView
 from tests.support.fake_backend import SECOND_US, Client, ManualBackend, Server
 
 TURN_FILES = (BUDGET_MAX // (ITEM_COST * PAGE_ITEMS) + 1) * PAGE_ITEMS

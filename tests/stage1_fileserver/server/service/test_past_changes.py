@@ -8,7 +8,7 @@ from fileserver.model.commands import Append, Delete, Write
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import COLLECTED_MAX
-from fileserver.store.files.history import History
+from fileserver.store.tables.history.history import History
 from tests.support.fake_backend import SECOND_US, Client
 
 

@@ -77,7 +77,7 @@ def test_deleting_a_version_as_s3_does_drops_its_content(later):
 
 @pytest.mark.parametrize("waits", [False, True])
 def test_a_long_history_is_purged_in_steps_and_reveals_nothing_meanwhile(monkeypatch, waits):
-    monkeypatch.setattr("fileserver.store.purges.STEP_COST", 1)
+    monkeypatch.setattr("fileserver.store.tables.purges.STEP_COST", 1)
     client = Client()
     store = client.backend.store
     client.asks(LEAK * 3 + CLEAN + b"purge * 0 s/a\n")

@@ -23,7 +23,7 @@ from fileserver.server.service.staging import (
 )
 from fileserver.server.service.staging_memory import MEMORY_FULL, STAGING_MEMORY_BYTES
 from fileserver.store.formats.batches import blobs_in
-from fileserver.store.staging_table import IDLE_SECONDS
+from fileserver.store.tables.staging_table import IDLE_SECONDS
 from tests.support.fake_backend import SESSION, Client, Server
 
 BLOB_BYTES = 4 * PIECE_BYTES

@@ -1,4 +1,4 @@
-"""The lifecycle configuration of a bucket. The leader executes the rules (:mod:`fileserver.store.kept.due`).
+"""The lifecycle configuration of a bucket. The leader executes the rules (:mod:`fileserver.store.queries.due`).
 
 Tools such as OpenTofu compare what they read with what they have put. So a rule's ``spelling`` has a word for each
 optional element that it was given with, and whose presence its other fields don't show.

@@ -1,0 +1,295 @@
+"""What the commands for rules and kept versions do."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final, TypeAlias, assert_never
+
+from fileserver.model.commands import (
+    ANY_VERSION,
+    BY_PREFIX_FILES_MAX,
+    SAME_LIMIT,
+    TRANSACTION_COMMANDS_MAX,
+    CopyVersion,
+    DeleteVersion,
+    ImportVersion,
+    MarkDeleted,
+    Purge,
+    RemoveDue,
+    Revert,
+    RevertAll,
+    SetLifecycle,
+    SetRule,
+)
+from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.lifecycle import parse_lifecycle
+from fileserver.model.s3.buckets import is_bucket
+from fileserver.model.versions import VERSION_4
+from fileserver.store.commands.changes import Changes
+from fileserver.store.content.undo import needed_bytes
+from fileserver.store.queries.due import Due
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+from fileserver.store.tables.kept.dump_view import UNBROKEN, is_charged_elsewhere, is_complete, row_from
+from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.tables.purges import Purged
+
+KeptCommand: TypeAlias = (
+    SetRule
+    | SetLifecycle
+    | Revert
+    | RevertAll
+    | CopyVersion
+    | MarkDeleted
+    | Purge
+    | DeleteVersion
+    | RemoveDue
+    | ImportVersion
+)
+_STATES: Final = frozenset(map(int, RuleState))
+_TRANSACTION_VERSIONS_MAX: Final = 2 * (BY_PREFIX_FILES_MAX + TRANSACTION_COMMANDS_MAX)
+"""A rename takes two versions."""
+
+
+def handle_kept(command: KeptCommand, changes: Changes) -> int:
+    """Execute a command and return its result. Raises Refused."""
+    match command:
+        case SetRule():
+            # A restore sets its rules first, so that files which expire meanwhile are kept.
+            _set_rule(
+                command, changes.administer() if changes.rights.has_all else changes.administer_prefix(command.name)
+            )
+        case SetLifecycle():
+            _set_lifecycle(command, changes.administer_prefix(command.name))
+        case Revert():
+            deadline_us = current.deadline_us if (current := changes.open(command.name)) else 0
+            file = _require_version(command.name, command.version, changes)
+            return changes.revert(command.name, file, deadline_us).version
+        case RevertAll():
+            return _revert_all(command, changes)
+        case CopyVersion():
+            changes.open(command.target)
+            file = _require_version(command.name, command.version, changes)
+            attributes = file.attributes if command.keeps_attributes else command.attributes
+            return changes.copy_version(command.name, file, command.target, attributes).version
+        case MarkDeleted():
+            if (current := changes.open(command.name)) is not None:
+                raise Refused(WrongVersion(current.version))
+            return changes.mark_deleted(command.name)
+        case Purge():
+            return _purge(command, changes.administer_prefix(command.name))
+        case DeleteVersion():
+            state = changes.administer_prefix(command.name)
+            versions = _versions_of(state.kept.find(command.name, command.id), command.id)
+            _delete_version(command, changes)
+            _erase(Purged(command.name, state.version, versions), state)
+        case RemoveDue():
+            _remove_due(command, changes)
+        case ImportVersion():
+            _import_version(command, changes.administer())
+        case _:
+            assert_never(command)
+    return 0
+
+
+def _require_version(name: Name, version: int, changes: Changes) -> File:
+    if (file := changes.read_version(name, version)) is None:
+        raise Refused(NOT_FOUND)
+    return file
+
+
+def _revert_all(command: RevertAll, changes: Changes) -> int:
+    files = changes.differences(command.name, command.at)
+    for name, file in files:
+        if file is None:
+            changes.delete(name)
+        else:
+            changes.revert(name, file, 0)  # The expiry may be part of the damage.
+    return len(files)
+
+
+# Rules
+
+
+def _has_white_space(prefix: Name) -> bool:
+    """Return whether a prefix would break the lines in which rules are saved. No name has white space anyway."""
+    return b"".join(prefix.split()) != prefix
+
+
+def _set_rule(command: SetRule, state: State) -> None:
+    rules, limits = state.kept.rules.by_prefix, (command.age_us, command.versions)
+    is_in_range = command.state in _STATES and all(SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
+    if not is_in_range or _has_white_space(command.name):
+        raise Refused(Invalid(Reason.BAD_RULE))
+    old = rules.get(command.name) or KeepRule(command.name, RuleState.ENDED)
+    if old.state is RuleState.ENDED:
+        if command.state == RuleState.ENDED:
+            raise Refused(NOT_FOUND)
+        old = KeepRule(command.name, old.state)  # Nobody expects the limits of an ended rule to come back.
+    if command.name not in rules and len(rules) >= RULES_MAX:
+        raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
+    age_us = old.age_us if command.age_us == SAME_LIMIT else command.age_us
+    versions = old.versions if command.versions == SAME_LIMIT else command.versions
+    state.dated_clock_us = state.clock_us
+    state.kept.set_rule(command.name, RuleState(command.state), age_us, versions, Instant(state.version, state.date_us))
+    state.on_rules_changed()
+
+
+def _set_lifecycle(command: SetLifecycle, state: State) -> None:
+    bucket, lifecycles = command.name, state.kept.rules.lifecycles
+    if not is_bucket(bucket):
+        raise Refused(Invalid(Reason.BAD_LIFECYCLE))
+    try:
+        rules = parse_lifecycle(command.content if isinstance(command.content, bytes) else b"too long")
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_LIFECYCLE)) from error
+    if sum(map(len, lifecycles.values())) - len(lifecycles.get(bucket, ())) + len(rules) > RULES_MAX:
+        raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
+    lifecycles[bucket] = rules
+    if not rules:
+        del lifecycles[bucket]
+    state.on_rules_changed()
+
+
+# Removing
+
+
+def _remove_for_good(row: Row, state: State) -> None:
+    """Remove a row, and keep the history from offering the same version."""
+    state.kept.remove(row)
+    # `until` is where a transaction begins, and the history may still have the later change that replaced the row.
+    replaced_by = row.until + _TRANSACTION_VERSIONS_MAX if row.until else state.version
+    for version in dict.fromkeys((row.id, row.version)):
+        state.history.purge(version, replaced_by)
+
+
+def _versions_of(row: Row | None, version: int) -> range:
+    """Return the numbers under which the history may have a version: several patches or new times share one row."""
+    if row is None:
+        return range(version, version + 1)
+    return range(0) if row.flags & MARKER else range(row.since or row.id, row.version + 1)
+
+
+def _erase(purged: Purged, state: State) -> None:
+    """Have versions dropped from the history, from the blobs of patched files, and from the servers' directories."""
+    if state.cluster_version < VERSION_4 or not purged.searched:
+        return
+    state.purges.add(purged)
+    table = state.table
+    for name in filter(purged.has_name, table.layouts) if purged.is_prefix else table.layouts.keys() & {purged.name}:
+        state.sealer.table.purged.update(table.layouts[name].partly_used)
+        table.reshaped[name] = None
+
+
+def _purge(command: Purge, state: State) -> int:
+    name, index = command.name, state.kept.index
+    if command.version == ANY_VERSION:
+        found = index.rows_with(name, KEPT | MARKER) if command.is_prefix else index.rows_of(name, mask=KEPT | MARKER)
+        rows = [*islice(found, PURGED_AT_ONCE)]
+        purged = Purged(name, state.version, is_prefix=command.is_prefix)
+    else:
+        row, file = state.kept.find(name, command.version), state.table.get(name)
+        if file is not None and file.version == (command.version if row is None else row.version):
+            raise Refused(Invalid(Reason.IS_CURRENT))
+        # Each server limits its own history, so the result can't depend on whether the history has the version.
+        if row is None and not (state.cluster_version >= VERSION_4 and 0 < command.version < state.version):
+            raise Refused(NOT_FOUND)
+        rows = [] if row is None else [row]
+        purged = Purged(name, state.version, _versions_of(row, command.version))
+    for row in rows:  # Oldest first, so that no row takes over content. Its charge may change all the same.
+        _remove_for_good(state.kept.find(row.name, row.id) or row, state)
+    if len(rows) < PURGED_AT_ONCE:  # Otherwise the client repeats the command.
+        _erase(purged, state)
+    return len(rows)
+
+
+def _delete_version(command: DeleteVersion, changes: Changes) -> None:
+    name, state = command.name, changes.administer_prefix(command.name)
+    kept, file = state.kept, state.table.get(name)
+    row = kept.find(name, command.id)
+    if row is not None:
+        _remove_for_good(row, state)
+    elif file is None or file.version != command.id:
+        raise Refused(NOT_FOUND)
+    is_current = file is not None and file.version == (command.id if row is None else row.version)
+    if not is_current and (row is None or row.until or file is not None):
+        return
+    if file is not None:
+        kept.charge_old_name(file)
+    previous = kept.index.last_of(name)
+    start = None if file is None else (row or kept.index.row_of(name, file)).began
+    if previous is not None and previous.flags & KEPT:
+        start = previous.gap.end if previous.id == previous.version else previous.began
+        version = changes.replace_unkept(name, kept.file_of(previous))
+        # The row goes on holding its content, which older versions may need.
+        flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
+        row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
+        kept.put(row._replace(size=previous.size, content=previous.content))
+        kept.charge_old_name(previous)  # The file has a new identity.
+    else:
+        if is_current:
+            changes.replace_unkept(name, None)
+        if previous is not None:
+            kept.put(previous.ended(0, 0, 0))
+    if file is not None:
+        state.history.purge(file.version, state.version)
+    if start is not None and next(kept.rules.covering(name), None):
+        kept.rules.add_gap(name, Gap(start, Instant(state.version, state.date_us)))
+
+
+def _remove_due(command: RemoveDue, changes: Changes) -> None:
+    name, state = command.name, changes.administer_prefix(command.name)
+    kept, due, file = state.kept, Due(state, state.clock_us, state.date_us), state.table.get(name)
+    if command.upload:
+        if (upload := state.multipart.get(name, command.upload)) is not None and due.is_abandoned(upload):
+            changes.end_upload(upload)
+    elif not command.version:
+        if rule := kept.rules.by_prefix.get(name):
+            kept.dissolve(rule)
+            state.on_rules_changed()
+    elif file is not None and file.version == command.version:
+        if due.has_expired(name, file):
+            changes.delete(name)
+    elif (row := kept.find(name, command.version)) is not None:
+        is_first = kept.index.last_of(name, row.id - 1) is None
+        if due.exceeds_limits(row, is_first=is_first) or due.ends_lifecycle(row, is_first=is_first):
+            kept.remove(row)
+
+
+# Backups
+
+
+def _import_version(command: ImportVersion, state: State) -> None:
+    """Add a row, unless that was done before, or the row or the content that it needs is gone."""
+    if state.unfinished_import is None or not 0 < command.version < state.version:
+        raise Refused(WrongVersion(state.version))
+    name, kept = command.name, state.kept
+    content = state.sealer.seal(command.content)
+    file = File(command.version, 0, 0, content, command.attributes, command.modified_us)
+    try:
+        row = row_from(name, command.details, file, state.unfinished_import.since_us)
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_VERSION)) from error
+    if not is_complete(row) or (is_charged_elsewhere(row) and state.cluster_version < VERSION_4):
+        raise Refused(Invalid(Reason.BAD_VERSION))
+    following, current = kept.index.next_of(name, row.id), state.table.get(name)
+    if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.
+        return
+    is_unbroken = command.details.startswith(UNBROKEN) and state.cluster_version >= VERSION_4
+    if row.flags & (KEPT | HAS_CONTENT) == KEPT and not _can_supply(following, row, is_unbroken=is_unbroken):
+        return  # The restore finds this out when it counts the kept versions.
+    if row.flags & HAS_CONTENT and current is not None and (current.version, current.size) == (row.version, row.size):
+        row = row._replace(content=current.content)
+    kept.put(row if following is None else row._replace(name=following.name))
+
+
+def _can_supply(following: Row | None, row: Row, *, is_unbroken: bool) -> bool:
+    """Return whether a row is the append or patch that has replaced another, and doesn't follow lost content."""
+    return (
+        following is not None
+        and following.flags & (KEPT | HAS_CONTENT) != 0
+        and (is_unbroken or following.since == row.until or following.id != following.version)
+        and following.size >= (needed_bytes(row.content, row.size) if row.flags & EDITED else row.size)
+    )

@@ -1,0 +1,190 @@
+"""What the commands and the query for leases and locks do (:mod:`fileserver.store.tables.lock_table`)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from fileserver.model.commands import CheckIdentity, CheckLease, Command, ResumeLease, SetLease, SetLocks
+from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, Invalid, Reason
+from fileserver.model.file_locks import (
+    LEASE_SECONDS_MAX,
+    SPANS_MAX,
+    Claim,
+    Coverage,
+    Mode,
+    Span,
+    is_lease,
+    parse_spans,
+)
+from fileserver.model.files import Name, deadline_after
+from fileserver.model.versions import VERSION_4
+from fileserver.store.commands.changes import Changes
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+from fileserver.store.tables.lock_table import Held, Lease
+
+_STEPS_PER_SPAN: Final = 5
+_STEPS_PER_CLAIM: Final = 40
+
+
+def set_lease(command: SetLease, changes: Changes) -> int:
+    """Begin, renew or end a lease, and return the store's version. Raises Refused."""
+    state, lease, user = changes.for_locks(), command.lease, changes.user
+    _check_terms(command, changes)
+    locks, is_renewal = state.locks, command.seconds and not command.is_new
+    _remove_dead(state)
+    is_dead = lease in locks.leases and locks.leases[lease].deadline_us <= state.clock_us
+    if is_dead and not (is_renewal and _can_resume(state)):
+        locks.remove_lease(lease)
+    if lease in locks.leases or is_renewal:
+        _require_lease(state, lease, user)
+    elif command.seconds:
+        _require_room(state, user, leases=1)
+    if command.seconds:
+        _put_lease(state, command, user)
+    elif lease in locks.leases:
+        locks.remove_lease(lease)
+    return state.version
+
+
+def resume_lease(command: ResumeLease, changes: Changes) -> int:
+    """Give the intact claims of a lease to a new one, and return the store's version. Raises Refused."""
+    state = changes.for_locks()
+    _check_terms(command, changes)
+    locks = state.locks
+    former = locks.leases.get(command.former)
+    if not command.seconds or command.lease in locks.leases:
+        raise Refused(Invalid(Reason.BAD_LEASE, (LEASE_SECONDS_MAX,)))
+    if former is None or former.user != changes.user or not former.version:
+        raise Refused(LEASE_LOST)
+    claims = locks.claims_of(command.former)
+    changes.spend(sum(_STEPS_PER_CLAIM + _STEPS_PER_SPAN * len(held.spans) for held in claims.values()))
+    locks.remove_lease(command.former)
+    _put_lease(state, command, changes.user)
+    contact = max(former.version, command.version)
+    for identity, held in claims.items():
+        if former.deadline_us > state.clock_us or _is_unchanged(state, identity, held, contact):
+            locks.put_claim(identity, command.lease, held)
+    return state.version
+
+
+def note_transaction(state: State, lease: bytes, commands: Sequence[Command]) -> None:
+    """Keep the changes that were just made under a lease from counting against it. Its mount may miss the reply."""
+    if not _can_resume(state):
+        return
+    locks = state.locks
+    locks.put_lease(lease, locks.leases[lease]._replace(version=state.version))
+    for command in commands:  # A mount checks the identity of an open file that it removes.
+        if isinstance(command, CheckIdentity):
+            held = locks.claims.get(command.identity, {}).get(lease)
+            if held is not None and state.table.name_of(command.identity, command.name) is None:
+                locks.put_claim(command.identity, lease, held._replace(is_orphan=True))
+
+
+def check_lease(command: CheckLease, changes: Changes) -> None:
+    """Raise Refused unless the author has a lease."""
+    _require_lease(changes.for_locks(), command.lease, changes.user)
+
+
+def set_locks(command: SetLocks, changes: Changes) -> int:
+    """Replace a claim, and return the store's version. Raises Refused."""
+    state, lease, identity = changes.for_locks(), command.lease, command.identity
+    try:
+        spans = parse_spans(command.content if isinstance(command.content, bytes) else b"too long")
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_SPANS, (SPANS_MAX,))) from error
+    locks = state.locks
+    old = locks.claims.get(identity, {}).get(lease) or Held(command.name, (), is_orphan=True)
+    new = old._replace(spans=spans, is_wanted=False)
+    adds_locks = not all(map(Coverage(old.spans).includes, spans))
+    if adds_locks:
+        new = _permitted(command, spans, state, changes)
+    _require_lease(state, lease, changes.user)
+    _remove_dead(state)
+    _require_room(state, changes.user, spans=len(spans) - len(old.spans))
+    if adds_locks:
+        _require_free(command, new, state, changes)
+    locks.put_claim(identity, lease, new if spans else None)
+    return state.version
+
+
+def visible_claims(state: State, lease: bytes, identity: int, readable: tuple[Name, ...]) -> list[Claim]:
+    """Return the claims on a file that a lease may see and has to respect, in order of lease."""
+    claims = sorted(state.locks.living_claims(identity, state.clock_us))
+    present = state.table.name_of(identity, *(held.name for _, held in claims))
+    return [
+        Claim(owner, held.spans, held.is_wanted)
+        for owner, held in claims
+        if owner == lease or ((present or held.name).startswith(readable) and not (present and held.is_orphan))
+    ]
+
+
+def _can_resume(state: State) -> bool:
+    return state.cluster_version >= VERSION_4
+
+
+def _remove_dead(state: State) -> None:
+    if not _can_resume(state):
+        state.locks.remove_dead(state.clock_us)
+
+
+def _check_terms(command: SetLease | ResumeLease, changes: Changes) -> None:
+    if command.seconds and not changes.rights.readable(command.name):
+        raise Refused(DENIED)
+    if not is_lease(command.lease) or not 0 <= command.seconds <= LEASE_SECONDS_MAX:
+        raise Refused(Invalid(Reason.BAD_LEASE, (LEASE_SECONDS_MAX,)))
+
+
+def _put_lease(state: State, command: SetLease | ResumeLease, user: Name) -> None:
+    deadline_us = deadline_after(command.seconds, state.clock_us)
+    state.locks.put_lease(command.lease, Lease(user, deadline_us, state.version if _can_resume(state) else 0))
+
+
+def _is_unchanged(state: State, identity: int, held: Held, version: int) -> bool:
+    name = state.table.name_of(identity, held.name)
+    file = None if name is None else state.table.get(name)
+    return held.is_orphan if file is None else file.version <= version
+
+
+def _require_room(state: State, user: Name, *, leases: int = 0, spans: int = 0) -> None:
+    if _can_resume(state) and not state.locks.has_room(user, leases=leases, spans=spans):
+        state.locks.make_room(user, state.clock_us, leases=leases, spans=spans)
+    if not state.locks.has_room(user, leases=leases, spans=spans):
+        raise Refused(Invalid(Reason.TOO_MANY_LOCKS))
+
+
+def _require_lease(state: State, lease: bytes, user: Name) -> None:
+    if not state.locks.is_alive(lease, user, state.clock_us):
+        raise Refused(LEASE_LOST)
+
+
+def _permitted(command: SetLocks, spans: tuple[Span, ...], state: State, changes: Changes) -> Held:
+    """Return the claim that a command asks for, if its author may lock the file like that."""
+    present = state.table.name_of(command.identity, command.name)
+    name, is_shared = present or command.name, all(span.mode is Mode.SHARED for span in spans)
+    if not name.startswith(changes.rights.read if is_shared else changes.rights.write):
+        raise Refused(DENIED)
+    return Held(name, spans, is_orphan=present is None)
+
+
+def _require_free(command: SetLocks, new: Held, state: State, changes: Changes) -> None:
+    """Refuse a claim if living leases obstruct it, and mark their claims as wanted. Dead leases lose theirs."""
+    locks, identity = state.locks, command.identity
+    living = dict(locks.living_claims(identity, state.clock_us))
+    others = [
+        (lease, held)
+        for lease, held in (locks.claims.get(identity, {}) if _can_resume(state) else living).items()
+        if lease != command.lease and (new.is_orphan or not held.is_orphan)
+    ]
+    changes.spend(_STEPS_PER_SPAN * sum(len(held.spans) for _, held in others))
+    conflicts = Coverage(new.spans).conflicts_with
+    rivals = [lease for lease, held in others if any(map(conflicts, held.spans))]
+    obstacles = [(lease, living[lease]) for lease in rivals if lease in living]
+    for lease, held in obstacles:
+        if not held.is_wanted:
+            locks.put_claim(identity, lease, held._replace(is_wanted=True))
+    if obstacles:
+        raise Refused(LOCKED)
+    for lease in rivals:
+        locks.put_claim(identity, lease, None)

@@ -1,1 +1,0 @@
-"""The files of a store with their indexes and views (`file_table`), and their earlier versions (`history`)."""

@@ -1,0 +1,281 @@
+"""Everything that is specific to the formats of releases 0.1 and 0.2.0.
+
+Theory of operation
+    Batches of cluster version 1 consist of rows with five slots, and are encoded by column::
+
+        the byte 1, flags (1 byte), number of rows (4)
+        operations (1 each) | sizes of names (1 each) | sizes of content (4 each)
+        arguments (8 each)  | exptimes (8 each)       | names | content
+
+    Numbers are little-endian. The flags tell whether there are arguments, whether there are exptimes, and whether the
+    content is one LZ4 block. If an operation includes `_STAGED`, its content is a number in eight bytes: that of an
+    staging or, within a transaction, the size of its share of the transaction's content.
+
+    A proposal is ``[BY] [ONCE] command [FLAGS]`` or ``[BY] [ONCE] TOGETHER command...``:
+
+    ============  ======  ==================  =============  =====================
+    operation     name    argument            exptime        content
+    ============  ======  ==================  =============  =====================
+    ``BY``        author  credential
+    ``ONCE``      client  request number
+    ``FLAGS``     file    flags to add        flags to keep
+    ``TOGETHER``          number of commands                 that of all commands
+    ============  ======  ==================  =============  =====================
+
+    `_LAYOUTS` has the slots of the commands. These batches are written until the cluster version rises, and can always
+    be read.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Mapping, Sequence
+from io import BytesIO
+from itertools import islice
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from fileserver.model import commands as c
+from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Staged, content_in
+from fileserver.model.contents import PIECE_BYTES, as_content, bytes_of, loaded_pieces, size_of
+from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
+from fileserver.model.users import Author
+from fileserver.model.values import replace
+from fileserver.store.formats.columns import numbers_column, sizes_column
+from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
+from fileserver.store.formats.fields import check_proposal
+from fileserver.store.formats.writes import Writes
+from fileserver.store.tables.history.history import WRITES_MAX, History
+
+BATCH_MARK: Final = b"\1"
+_HEAD: Final = struct.Struct("<BI")
+_NUMBER: Final = struct.Struct("<Q")
+_ARGUMENTS, _EXPTIMES, _COMPRESSED = 1, 2, 4
+_WRITE, _ONCE, _BY, _TOGETHER, _FLAGS = 1, 8, 12, 14, 15
+_STAGED: Final = 0x80
+
+_Row: TypeAlias = tuple[int, bytes, int, int, bytes | int]
+
+
+class _Layout(NamedTuple):
+    """A command's operation, and which of its fields are in the other slots."""
+
+    operation: int
+    name: str = "name"
+    argument: str = ""
+    exptime: str = ""
+    content: str = ""
+
+
+_LAYOUTS: Final[Mapping[type, _Layout]] = {
+    c.Write: _Layout(_WRITE, "name", "", "exptime", "content"),
+    c.Cas: _Layout(2, "name", "if_version", "exptime", "content"),
+    c.Delete: _Layout(3, "name", "if_version"),
+    c.Append: _Layout(4, "name", "size_max", "exptime", "content"),
+    c.Touch: _Layout(5, "name", "", "exptime"),
+    c.StagePiece: _Layout(6, "", "staging", "", "content"),
+    c.DropStaging: _Layout(7, "", "staging"),
+    c.BeginImport: _Layout(9, "name", "last_version"),
+    c.ImportFile: _Layout(10, "name", "version", "exptime", "content"),
+    c.EndImport: _Layout(11, "name", "", "", "content"),
+    c.Check: _Layout(13, "name", "if_version"),
+    c.Extend: _Layout(32, "name", "if_version", "size_max", "content"),
+    c.Prepend: _Layout(33, "name", "if_version", "size_max", "content"),
+    c.Increment: _Layout(34, "name", "if_version", "exptime", "amount"),
+    c.Fetch: _Layout(35, "name", "if_version", "exptime"),
+    c.Flush: _Layout(36, "", "last_version"),
+    c.SetUser: _Layout(37, "name", "exists", "", "content"),
+    c.RemoveUser: _Layout(38),
+    c.SetQuota: _Layout(39, "name", "bytes_max", "files_max"),
+    c.Checkpoint: _Layout(40),
+}
+_COMMANDS: Final = {layout.operation: cls for cls, layout in _LAYOUTS.items()}
+
+
+# Writing batches
+
+
+def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compress: bool) -> bytes:
+    """Encode a batch. Raises ValueError if servers of version 1 couldn't execute it."""
+    rows: list[_Row] = []
+    for proposal in proposals:
+        check_proposal(proposal, cluster_version)
+        rows += _rows_of(proposal)
+    operations = bytes([row[0] | _STAGED if isinstance(row[4], int) else row[0] for row in rows])
+    names, arguments, exptimes = [row[1] for row in rows], [row[2] for row in rows], [row[3] for row in rows]
+    contents = [_NUMBER.pack(row[4]) if isinstance(row[4], int) else row[4] for row in rows]
+    if max(exptimes, default=0) > MAX_EXPTIME_SECONDS:
+        raise ValueError(f"cluster version 1 has no limits or flags over {MAX_EXPTIME_SECONDS}")
+    count, flags = len(rows), 0
+    buffers = [operations, bytes(map(len, names)), sizes_column(count).pack(*map(len, contents))]
+    for flag, numbers in ((_ARGUMENTS, arguments), (_EXPTIMES, exptimes)):
+        if any(numbers):
+            flags |= flag
+            buffers.append(numbers_column(count).pack(*numbers))
+    if compress and sum(map(len, contents)) >= CONTENT_BYTES_MIN and (packed := compress_block(b"".join(contents))):
+        flags |= _COMPRESSED
+        contents = [packed]
+    return b"".join([BATCH_MARK, _HEAD.pack(flags, count), *buffers, *names, *contents])
+
+
+def _rows_of(proposal: Proposal) -> Iterator[_Row]:
+    commands, staged = proposal.commands, proposal.staged
+    if proposal.author is not None:
+        yield _BY, proposal.author.name, proposal.author.credential, 0, b""
+    if proposal.once is not None:
+        yield _ONCE, proposal.once.client, proposal.once.number, 0, b""
+    flags = [row for row in map(_flags_row, commands) if row is not None]
+    if flags and (proposal.is_transaction or proposal.once is not None):
+        # A repeated request would set the flags again, on whatever the file is by then.
+        raise ValueError("cluster version 1 can't set flags in a transaction or with a request id")
+    if proposal.is_transaction:
+        whole = b"".join([piece for command in commands for piece in loaded_pieces(content_in(command))])
+        yield _TOGETHER, b"", len(commands), 0, whole if staged is None else staged.number
+        sizes = [size_of(content_in(command)) for command in commands] if staged is None else staged.sizes
+        for command, size in zip(commands, sizes, strict=True):
+            yield _row_of(command, size or b"")
+    elif isinstance(commands[0], c.Check):
+        raise ValueError("cluster version 1 has checks only in transactions")
+    else:
+        content = getattr(commands[0], _LAYOUTS[type(commands[0])].content, b"")
+        yield _row_of(commands[0], bytes_of(content) if staged is None else staged.number)
+        yield from flags
+
+
+def _row_of(command: Command, content: bytes | int) -> _Row:
+    if getattr(command, "modified_us", 0):
+        raise ValueError("cluster version 1 has no dates")
+    layout = _LAYOUTS[type(command)]
+    argument = getattr(command, layout.argument, 0)
+    if isinstance(command, c.SetUser):
+        argument = ANY_VERSION if command.exists else 0
+    return layout.operation, getattr(command, layout.name, b""), argument, getattr(command, layout.exptime, 0), content
+
+
+def _flags_row(command: Command) -> _Row | None:
+    """Return the row that changes the flags after a command; None if it needs none."""
+    if isinstance(command, c.Write | c.Cas | c.ImportFile) and command.attributes:
+        flags = flags_of(command.attributes)
+        if command.attributes != with_flags(flags):
+            raise ValueError("cluster version 1 has no attributes other than memcached's flags")
+        return _FLAGS, command.name, flags, 0, b""
+    add, keep = getattr(command, "add_flags", 0), getattr(command, "keep_flags", FLAGS_MAX)
+    return None if (add, keep) == (0, FLAGS_MAX) else (_FLAGS, c.name_in(command), add, keep, b"")
+
+
+# Reading batches
+
+
+def decode_batch(payload: BytesIO) -> list[Proposal | Writes]:
+    """Decode a batch whose mark has been read. Raises ValueError or struct.error."""
+    read = payload.read
+    flags, count = _HEAD.unpack(read(_HEAD.size))
+    operations, name_sizes = read(count), read(count)
+    sizes = sizes_column(count).unpack(read(4 * count))
+    arguments = numbers_column(count).unpack(read(8 * count)) if flags & _ARGUMENTS else (0,) * count
+    exptimes = numbers_column(count).unpack(read(8 * count)) if flags & _EXPTIMES else (0,) * count
+    names = tuple(map(read, name_sizes))
+    if flags & _COMPRESSED:
+        read = BytesIO(decompress_block(read(), sum(sizes))).read
+    contents = tuple(map(read, sizes))
+    if sum(map(len, names + contents)) != sum(name_sizes) + sum(sizes) or read(1):
+        raise ValueError("the batch is longer or shorter than its sizes say")
+    # Exactly these batches become a single row in the history of servers of version 1.
+    if count and not flags & _EXPTIMES and sum(sizes) <= PIECE_BYTES:
+        if operations.count(_WRITE) == count <= WRITES_MAX:
+            return [Writes(names, contents, sizes)]
+        if operations == bytes((_ONCE, _WRITE)) * min(count // 2, WRITES_MAX) and all(arguments[::2]):
+            return [Writes(names[1::2], contents[1::2], sizes[1::2], clients=names[::2], numbers=arguments[::2])]
+    rows = (
+        (operation & ~_STAGED, name, argument, exptime, _NUMBER.unpack(content)[0] if operation & _STAGED else content)
+        for operation, name, argument, exptime, content in zip(
+            operations, names, arguments, exptimes, contents, strict=True
+        )
+    )
+    return [*_proposals_of(rows)]
+
+
+def _proposals_of(rows: Iterator[_Row]) -> list[Proposal]:
+    proposals: list[Proposal] = []
+    author = once = None
+    for row in rows:
+        operation, name, argument, exptime, content = row
+        if operation == _BY:
+            author = Author(name, argument)
+        elif operation == _ONCE:
+            once = RequestId(name, argument)
+        elif operation == _FLAGS:
+            if not proposals or proposals[-1].is_transaction:
+                raise ValueError("flags don't follow a single command")
+            proposals[-1].commands = (_with_flags_row(proposals[-1].commands[0], argument, exptime),)
+        else:
+            if operation == _TOGETHER:
+                proposal = _transaction_of([*islice(rows, argument)], argument, content)
+            elif isinstance(content, int):
+                proposal = Proposal((_command_of(row, b""),), staged=Staged(content, ()))
+            else:
+                proposal = Proposal((_command_of(row, content),))
+            proposal.author, proposal.once = author, once
+            proposals.append(proposal)
+            author = once = None
+    for proposal in proposals:
+        check_proposal(proposal, 1)
+    return proposals
+
+
+def _transaction_of(rows: Sequence[_Row], count: int, content: bytes | int) -> Proposal:
+    sizes = tuple(size if isinstance(size, int) else 0 for *_, size in rows)
+    if len(rows) != count or (isinstance(content, bytes) and len(content) != sum(sizes)):
+        raise ValueError("a transaction is incomplete")
+    staged, whole = (Staged(content, sizes), b"") if isinstance(content, int) else (None, content)
+    read = BytesIO(whole).read
+    commands = tuple(_command_of(row, read(min(size, len(whole)))) for row, size in zip(rows, sizes, strict=True))
+    return Proposal(commands, is_transaction=True, staged=staged)
+
+
+def _command_of(row: _Row, content: bytes) -> Command:
+    cls = _COMMANDS.get(row[0])
+    if cls is None:
+        raise ValueError(f"the batch has the unknown operation {row[0]}")
+    slots = zip(_LAYOUTS[cls][1:], (*row[1:4], content), strict=True)
+    fields: dict[Any, Any] = {field: value for field, value in slots if field}
+    if "content" in fields:
+        fields["content"] = as_content(content)
+    if "exists" in fields:
+        fields["exists"] = fields["exists"] == ANY_VERSION
+    command: Command = cls(**fields)
+    return command
+
+
+def _with_flags_row(command: Command, add: int, keep: int) -> Command:
+    changed: dict[str, Any]
+    if type(command) in (c.Write, c.Cas, c.ImportFile):
+        changed = {"attributes": with_flags(add & FLAGS_MAX)}
+    elif type(command) is c.Extend:
+        changed = {"keep_flags": keep, "add_flags": add}
+    elif type(command) is c.Prepend and not add:
+        changed = {"keep_flags": keep}
+    elif type(command) is c.Fetch and keep == FLAGS_MAX:
+        changed = {"add_flags": add}
+    else:
+        raise ValueError(f"{type(command).__name__} can't change flags in this way")
+    return replace(command, **changed)
+
+
+# Snapshots
+
+_FORMAT_WITHOUT_CLIENTS: Final = 3
+
+
+def upgrade_header(fields: list[Any]) -> list[Any]:
+    """Convert a snapshot's header from format 3 to format 4. Format 3 has only stagings and files."""
+    return [4, *fields[1:], 0] if fields[:1] == [_FORMAT_WITHOUT_CLIENTS] else fields
+
+
+def is_stale(history: History) -> bool:
+    """Return whether to ignore the rows and runs of a history. Release 0.2.0 kept them when history_bytes became 0."""
+    return history.first_version == history.next_version
+
+
+def content_in_result(content: Any) -> Any:
+    """Return the content of a file in a packed result. Release 0.2.0 kept all pieces of a long one."""
+    return tuple(content) if isinstance(content, list) else content

@@ -1,5 +1,0 @@
-"""The versions that rules keep (:mod:`fileserver.model.keeping.kept`).
-
-Start with :mod:`fileserver.store.kept.version_table`. Unlike the history, kept versions are replicated state, which
-depends on no setting of a server.
-"""

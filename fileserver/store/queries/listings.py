@@ -1,0 +1,146 @@
+"""Lists of versions. The iterators show one instant, and yield None for a step that has found nothing to list."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from functools import partial
+from heapq import merge
+from itertools import chain, groupby
+from operator import itemgetter
+from typing import Final
+
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import FOLDER, File, Name, renamed_us_of
+from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, Version, VersionKind
+from fileserver.model.names import path_of, path_ranges
+from fileserver.model.queries import ListAllVersions
+from fileserver.store.queries.past import after_entry, folder_of
+from fileserver.store.state import State
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.kept.row import CURRENT, KEPT, MARKER, NULL, Row
+from fileserver.store.tables.kept.row_index import RowIndex
+from fileserver.store.tables.purges import Purges
+
+_FILES_AT_ONCE: Final = 50
+
+
+def _version_of(row: Row, current: File | None = None) -> Version:
+    """Describe a row. ``current`` is the file if the row is current."""
+    kind, file = VersionKind.CURRENT, current
+    if file is None:
+        kind, date_us = (VersionKind.KEPT, row.modified_us) if row.flags & KEPT else (VersionKind.MARKER, row.since_us)
+        file = File(row.version, 0, row.size, b"", row.attributes, date_us)
+    is_null, renamed_us = bool(row.flags & NULL), renamed_us_of(file.attributes)
+    dates = row.until_us, 0, renamed_us, row.since_us if row.since_us > file.modified_us else 0
+    return Version(row.name, kind, file, row.id, row.client, is_null, not row.until, *dates)
+
+
+def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -> Iterator[Version]:
+    """Yield the current version, the kept ones and the markers up to an id, newest first."""
+    if current is not None and (row := index.row_of(name, current)).id <= last:
+        yield _version_of(row, current)
+    yield from map(_version_of, index.rows_of(name, last=last, mask=KEPT | MARKER, reverse=True))
+
+
+def find_version(state: State, name: Name, wanted: int) -> Version | None:
+    """Return the version or marker with an id or a version, `NULL_ID` or `LATEST_ID`."""
+    index, current = state.kept.index, state.table.get(name)
+    if current is not None:
+        own = index.row_of(name, current)
+        if wanted in (LATEST_ID, own.id, own.version) or (wanted == NULL_ID and own.flags & NULL):
+            return _version_of(own, current)
+    if wanted == LATEST_ID:
+        row = last if (last := index.last_of(name)) is not None and not last.until else None
+    else:
+        row = index.next_of(name, mask=NULL) if wanted == NULL_ID else state.kept.find(name, wanted)
+    return None if row is None or row.flags & CURRENT else _version_of(row)
+
+
+def readable_versions(state: State, name: Name, before: int) -> Iterator[Version | None]:
+    """Yield the versions of a file below a number, with those that only the history has, newest first."""
+    index = state.kept.index.copy()
+    lasting = _versions_of(index, name, state.table.get(name), before - 1)
+    numbered = ((each.file.version, each) for each in lasting if each.file.version < before)
+    recent = _recent_versions(state.history.copy(), name, before)
+    if state.purges.pending:
+        pending = Purges(pending=[*state.purges.pending])  # The copy of the history won't lose these versions.
+        recent = ((version, None if pending.covers(name, version) else each) for version, each in recent)
+    deletion = None
+    for _, group in groupby(merge(numbered, recent, key=itemgetter(0), reverse=True), itemgetter(0)):
+        found = [each for _, each in group if each is not None]
+        if not found or (found[0].kind is VersionKind.RECENT and _is_id(index, found[0])):
+            yield None
+        elif found[0].kind is VersionKind.RECENT_DELETION:
+            deletion = found[0]  # A deletion is of no use unless an older version can be read.
+        else:
+            yield from filter(None, [deletion])
+            deletion = None
+            yield found[0]._replace(client=found[0].client or found[-1].client)  # The file may be older than its rule.
+
+
+def _is_id(index: RowIndex, version: Version) -> bool:
+    """Return whether a version has become current again, and so is listed under a later number."""
+    return any(index.rows_of(version.name, version.id, version.id))
+
+
+def _recent_versions(history: History, name: Name, before: int) -> Iterator[tuple[int, Version | None]]:
+    oldest: Event | None = None
+    spans = history.transactions
+    for version, event in history.changes_of(name):
+        # Nobody has seen a version that its own transaction has replaced, and an undo must not stop there.
+        is_transient = oldest is not None and spans is not None and spans.end_of(version) >= oldest.version
+        oldest = event if event is not None and version >= history.first_with_content else oldest
+        if event is None or version >= before or version in history.purged or is_transient:
+            yield version, None
+        elif event.kind in (EventKind.DELETE, EventKind.EXPIRE):
+            file = File(version, 0, 0, b"")
+            yield (
+                version,
+                Version(name, VersionKind.RECENT_DELETION, file, version, event.client, clock_us=event.clock_us),
+            )
+        elif found := history.file(version) or history.replaced_file(name, version):
+            file = File(version, 0, found.size, b"")
+            yield version, Version(name, VersionKind.RECENT, file, version, event.client, clock_us=event.clock_us)
+    version = 0 if oldest is None else history.replaced_by(oldest.version)
+    is_listed = not 0 < version < min(before, history.first_version) or version in history.purged
+    if not is_listed and (found := history.replaced_file(name, version)):
+        yield version, Version(name, VersionKind.RECENT, File(version, 0, found.size, b""), version)
+
+
+def all_versions(
+    state: State, prefixes: tuple[Name, ...], query: ListAllVersions, start: Name
+) -> Generator[Version | None, None, None]:
+    """Yield the versions and markers of many files, by path from ``start`` on, and then newest first."""
+    index, parent = state.kept.index.copy(), query.prefix if query.with_folders else None
+    with closing(state.table.view_by_path(prefixes, start)) as view:
+        read = view.next_slice if parent is None else partial(view.next_entries, prefix=parent)
+        files = chain.from_iterable(iter(partial(read, _FILES_AT_ONCE), []))
+        with_rows = merge(*(_entries(index, prefix, path_of(start), parent) for prefix in prefixes), key=_path)
+        for name, group in groupby(merge(files, with_rows, key=_path), itemgetter(0)):
+            current = next(group)[1]
+            if current is FOLDER:
+                yield Version(name, VersionKind.FOLDER, FOLDER, 0)
+            elif not query.only_deleted:
+                last = query.before - 1 if name == start else state.version
+                yield from chain(_versions_of(index, name, current, last), [None])
+            else:
+                newest = None if current else next(index.rows_of(name, mask=KEPT, reverse=True), None)
+                yield newest and _version_of(newest)
+
+
+def _path(entry: tuple[Name, File | None]) -> bytes:
+    return path_of(entry[0])
+
+
+def _entries(index: RowIndex, prefix: Name, start: bytes, parent: Name | None) -> Iterator[tuple[Name, File | None]]:
+    """Yield the names with rows from a path on. With ``parent``, `FOLDER` stands for those in each of its folders."""
+    for low, high in path_ranges(prefix):
+        names = index.names_between(max(low, start), high)
+        while (name := next(names, None)) is not None:
+            if not name.startswith(prefix):
+                continue
+            folder = b"" if parent is None else folder_of(name, parent)
+            yield (folder, FOLDER) if folder else (name, None)
+            if folder:
+                names = index.names_between(after_entry(folder, is_folder=True), high)

@@ -1,0 +1,200 @@
+"""Files as they were at an earlier instant. That state never changes, so reading it in pages needs no view."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import groupby, islice
+from operator import methodcaller
+from typing import Final
+
+import attrs
+
+from fileserver.model.errors import Gone, Invalid, Reason
+from fileserver.model.files import FOLDER, File, Name, without_origin
+from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
+from fileserver.model.names import path_of, path_ranges
+from fileserver.store.state import State
+from fileserver.store.tables.kept.row import CURRENT, KEPT, MARKER, Row
+
+_SPANS_AT_ONCE: Final = 100
+"""Searching this many takes about 2 ms."""
+_NAMES_AT_ONCE: Final = 40
+_SEARCHED_NAMES_MAX: Final = 5000
+"""Bounds the search for unknown files in a gap without names. The gap's prefix stands for the other files."""
+_AFTER_SLASH: Final = b"0"
+
+
+def after_entry(name: Name, *, is_folder: bool) -> bytes:
+    """Return the first path after a file, or after all files in a folder."""
+    return path_of(name)[:-1] + _AFTER_SLASH if is_folder else path_of(name) + b"\0"
+
+
+def folder_of(name: Name, prefix: Name) -> Name:
+    """Return the folder that stands for a name in a listing of a prefix; empty if it is listed by itself."""
+    return name[: name.find(b"/", len(prefix)) + 1]
+
+
+@attrs.frozen
+class Past:
+    """The past of one store."""
+
+    _state: State
+
+    def nonexistent(self, at: int) -> Invalid | None:
+        """Return an error if the cluster has never been at a version. Such a number may be meant as a date."""
+        if at > self._state.version:
+            return Invalid(Reason.FUTURE_VERSION, (self._state.version,))
+        return Invalid(Reason.SKIPPED_VERSION, (at,)) if self._state.kept.rules.is_skipped(at) else None
+
+    def gaps(self, names: Iterable[Name], *, is_prefix: bool = True) -> list[Gap] | None:
+        """Return when any of these files or prefixes isn't known; None if one has no rule."""
+        gaps = []
+        for name in names:
+            if (own := self._state.kept.rules.gaps_of(name, is_prefix=is_prefix)) is None:
+                return None
+            gaps += own
+        return gaps
+
+    def unknown(self, names: Iterable[Name], at: int, *, is_prefix: bool = True) -> Gone | None:
+        """Return an error unless these files or prefixes are completely known at a version."""
+        if (gaps := self.gaps(names, is_prefix=is_prefix)) is None:
+            return Gone(self._state.version) if at < self._state.version else None
+        is_unknown = any(start.version <= at < end.version for start, end in gaps)
+        return Gone(max(gap.end.version for gap in gaps)) if is_unknown else None
+
+    def all_gaps(self, prefixes: Iterable[Name]) -> tuple[list[tuple[Name, Gap]], list[tuple[Name, Gap]]]:
+        """Return the gaps of single files, and those of whole prefixes. Without a rule, the whole past is a gap."""
+        state, named, nameless = self._state, [], []
+        for prefix in prefixes:
+            named += state.kept.rules.named_gaps(prefix)
+            nameless += state.kept.rules.nameless_gaps(prefix)
+            if not any(state.kept.rules.covering(prefix)):
+                nameless.append((prefix, Gap(BEGINNING, Instant(state.version, state.date_us))))
+        return named, nameless
+
+    def unknown_files(self, prefixes: Iterable[Name], at: int) -> Iterator[Unknown | None]:
+        """Search in steps for the files with these prefixes that aren't known at a version. The result comes last."""
+        names, affected = (
+            {name for name, (start, end) in gaps if start.version <= at < end.version}
+            for gaps in self.all_gaps(prefixes)
+        )
+        outermost: list[Name] = []
+        for prefix in sorted(affected):
+            if not outermost or not prefix.startswith(outermost[-1]):
+                outermost.append(prefix)
+        for prefix in outermost:
+            names.update(islice(self._names((prefix,), b""), max(_SEARCHED_NAMES_MAX - len(names), 0)))
+            yield None
+        unknown = []
+        for count, name in enumerate(sorted(names, key=path_of)):
+            if not count % _NAMES_AT_ONCE:
+                yield None
+            # Gaps are joined to save memory, so a file may be known in spite of one.
+            if not self._known_file(name, at, with_content=False) and self.unknown((name,), at, is_prefix=False):
+                unknown.append(name)
+        yield Unknown(tuple(unknown), tuple(outermost))
+
+    def file(self, name: Name, at: int) -> File | Gone | None:
+        """Return a file as it was at a version; None if it didn't exist."""
+        return self._known_file(name, at) or self.unknown((name,), at, is_prefix=False)
+
+    def _known_file(self, name: Name, at: int, *, with_content: bool = True) -> File | None:
+        kept, current = self._state.kept, self._state.table.get(name)
+        if current is not None and current.version <= at:
+            return current
+        row = self._row_at(name, at)
+        if row is None or row.flags & MARKER or 0 < row.until <= at:
+            return None
+        version = row.id if at < row.version else row.version
+        if version != row.version and self.unknown((name,), at, is_prefix=False):
+            return None  # Another version was current for a while.
+        if row.flags & CURRENT:
+            return current._replace(version=version) if current and current.version == row.version else None
+        content = kept.file_of(row).content if with_content else b""
+        return File(version, 0, row.size, content, row.attributes, row.modified_us)
+
+    def _row_at(self, name: Name, at: int) -> Row | None:
+        """Return the last row that has begun at a version. The rest of that transaction has higher ids."""
+        index = self._state.kept.index
+        row = index.last_of(name, at)
+        if row is not None and at < row.until:
+            return row
+        while (later := index.next_of(name, at + 1 if row is None else row.id + 1)) and later.since <= at:
+            row = later
+        return row
+
+    def page(
+        self, prefixes: tuple[Name, ...], start: bytes, at: int, count: int, parent: Name | None
+    ) -> tuple[list[tuple[Name, File]], bytes | None]:
+        """List those of the next ``count`` names from a path on that had a file at a version; check `unknown` first.
+
+        With ``parent``, `FOLDER` stands for the files in each of its folders. Also return the path to continue from;
+        None at the end.
+        """
+        entries: list[tuple[Name, File]] = []
+        names = self._names(prefixes, start)
+        for _ in range(count):
+            if (name := next(names, None)) is None:
+                return entries, None
+            file = self._known_file(name, at, with_content=False)
+            folder = b"" if file is None or parent is None else folder_of(name, parent)
+            start = after_entry(folder or name, is_folder=bool(folder))
+            if folder:
+                entries.append((folder, FOLDER))
+                names = self._names(prefixes, start)
+            elif file is not None:
+                entries.append((name, file))
+        return entries, start
+
+    def _names(self, prefixes: tuple[Name, ...], start: bytes) -> Iterator[Name]:
+        """Yield the names that have a file or a row, by path."""
+        sources = self._state.table.by_path.between, self._state.kept.index.names_between
+        ranges = [
+            filter(methodcaller("startswith", prefix), between(max(low, start), high))
+            for prefix in prefixes
+            for low, high in path_ranges(prefix)
+            for between in sources
+            if start < high
+        ]
+        return (name for name, _ in groupby(merge(*ranges, key=path_of)))
+
+    def differences(self, prefix: Name, at: int, names_max: int) -> list[tuple[Name, File | None]] | None:
+        """Return the files that differ from what they were at a version, as they were then; check `unknown` first.
+
+        Return None if more than ``names_max`` names have had a change since.
+        """
+        names: dict[Name, None] = {}
+        for span in self._state.kept.index.spans(prefix):
+            names |= dict.fromkeys(span.names_changed_after(at))
+            if len(names) > names_max:
+                return None
+        pairs = ((name, self._known_file(name, at)) for name in names)
+        return [(name, file) for name, file in pairs if not is_same(file, self._state.table.get(name))]
+
+    def changes_up_to(self, prefixes: Iterable[Name], limit: int, *, is_date: bool) -> Iterator[Instant]:
+        """Search in steps for the last change under these prefixes up to a version or a date."""
+        index = self._state.kept.index.copy()
+        spans = (span for prefix in prefixes for span in index.spans(prefix))
+        while some := [*islice(spans, _SPANS_AT_ONCE)]:
+            yield max(span.last_change(limit, is_date=is_date) for span in some)
+
+    def version(self, name: Name, version: int) -> File | None:
+        """Return a current or kept version."""
+        current = self._state.table.get(name)
+        if current is not None and current.version == version:
+            return current
+        row = self._state.kept.find(name, version)
+        if row is None or row.flags & MARKER:
+            return None
+        if row.flags & KEPT:
+            return self._state.kept.file_of(row)
+        return current if current is not None and current.version == row.version else None
+
+
+def is_same(left: File | None, right: File | None) -> bool:
+    """Return whether two files have the same content and attributes, as far as that shows without reading blobs."""
+    if left is None or right is None:
+        return left is right
+    same_attributes = without_origin(left.attributes) == without_origin(right.attributes)
+    return same_attributes and left.size == right.size and left.content == right.content

@@ -1,0 +1,37 @@
+"""What a store has at one point of the log, so that servers can compare it.
+
+Every server reaches a `Checkpoint` with the same state, unless a file was damaged in its memory or there is a bug. The
+files are read later, piece by piece, from a view that keeps them as they are now.
+"""
+
+from __future__ import annotations
+
+import attrs
+
+from fileserver.model.files import File, Name
+from fileserver.store.tables.files.views import StoreView
+from fileserver.store.tables.kept.dump_view import DumpView
+
+
+@attrs.frozen(slots=True, eq=False)
+class CheckpointState:
+    """The state at one point of the log."""
+
+    name: bytes
+    summary: bytes
+    """Whatever isn't in the views: the version, the clock, users, quotas and rules."""
+    view: StoreView
+    kept: DumpView
+    covers_details: bool
+    """Whether the digest includes each file's deadline, date and attributes. Cluster version 1 leaves them out."""
+    digests: dict[int, bytes] = attrs.field(factory=dict)
+    """The digest that each server has reported so far, by its id."""
+
+    def next_slice(self, limit: int, limit_bytes: int) -> list[tuple[Name, File]]:
+        """Return the next files, and after them the kept versions; nothing at the end."""
+        return self.view.next_slice(limit, limit_bytes) or self.kept.next_slice(limit, limit_bytes)
+
+    def close(self) -> None:
+        """Release the content that only this checkpoint still needs."""
+        self.view.close()
+        self.kept.close()

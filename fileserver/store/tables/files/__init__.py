@@ -1,0 +1,1 @@
+"""The current files with their indexes and views. Start with `file_table`."""

@@ -1,0 +1,383 @@
+"""The files of a store, indexed by name, by path and by deadline.
+
+Theory of operation
+    One dictionary holds the files. The sorted names, the deadlines and the totals are derived from it and updated with
+    every change. Open views (:mod:`fileserver.store.tables.files.views`) get the old file before it changes.
+
+Invariants
+    ``names`` and ``by_path`` hold all keys of ``files``, and ``deadlines`` one entry for each file that expires.
+    ``content_bytes`` is the sum of all sizes and ``digest`` the sum of all fingerprints, those of attributes included.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
+from itertools import repeat
+from typing import Final
+from zlib import crc32
+
+import attrs
+from sortedcontainers import SortedList
+
+from fileserver.model.contents import PIECE_BYTES, Content, memory_of, slice_of
+from fileserver.model.files import (
+    FLAGS_ATTRIBUTE,
+    FLAGS_MAX,
+    NAME_BYTES_MAX,
+    Attributes,
+    File,
+    Name,
+    identity_in,
+    identity_of,
+)
+from fileserver.model.quotas import Quota
+from fileserver.store.content.layout import Layout
+from fileserver.store.tables.files.path_index import PathIndex
+from fileserver.store.tables.files.stored_file import NO_FILE, StoredFile, as_file, size_in
+from fileserver.store.tables.files.views import PathView, StoreView
+from fileserver.store.tables.quota_table import QuotaTable
+
+DUE_FILES_SEARCHED: Final = 1000
+"""The most files that `FileTable.last_due_us` looks at."""
+_FEW_PIECES: Final = 16
+"""With more extra pieces, a file may need compaction even if it wastes no byte."""
+FEW_ATTRIBUTES: Final = 16
+"""Going through more attributes than this takes longer than the rest of a change."""
+_LAST_SUFFIX: Final = b"\xff" * NAME_BYTES_MAX
+
+
+def fingerprint(version: int, deadline_us: int) -> int:
+    """Return what a file adds to the digest of all files.
+
+    The version identifies the content, since no two changes have the same version.
+    """
+    return version + (deadline_us << 64)
+
+
+def _total_of(attributes: Attributes) -> int:
+    """Return the part of a file's fingerprint that depends on its attributes. Flags count as in cluster version 1."""
+    total = 0
+    for key, value in attributes:
+        total += int(value) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{value}".encode()) + 1) * (FLAGS_MAX + 1)
+    return total
+
+
+def _if_large(size: int) -> int:
+    return size if size > PIECE_BYTES else 0
+
+
+def _memory_if_rope(content: Content) -> int:
+    return memory_of(content) if type(content) is tuple else 0
+
+
+@lru_cache(maxsize=256)
+def _shared_key(key: str) -> str:
+    return key
+
+
+@lru_cache(maxsize=256)
+def shared_attribute(attribute: tuple[str, str]) -> tuple[str, str]:
+    """Return an equal attribute that shares memory with recent ones. Most files have the same keys, type and mode."""
+    return _shared_key(attribute[0]), attribute[1]
+
+
+@attrs.define(eq=False, repr=False)
+class FileTable:
+    """All files of one store. Its attributes are for reading only."""
+
+    files: dict[Name, StoredFile] = attrs.field(factory=dict, init=False)
+    names: SortedList = attrs.field(factory=SortedList, init=False)
+    by_path: PathIndex = attrs.field(init=False)
+    """The names in the order of listings. Snapshots and checkpoints have the order of names, as in earlier releases."""
+    deadlines: SortedList = attrs.field(factory=SortedList, init=False)
+    """A tuple (deadline in microseconds, version, name) for each file that expires."""
+    may_expire: bool = attrs.field(default=False, init=False)
+    """Whether there are `deadlines`. Every batch asks, and this is faster."""
+    views: list[StoreView] = attrs.field(factory=list, init=False)
+    """The open views."""
+    quotas: QuotaTable = attrs.field(factory=QuotaTable, init=False)
+    """By prefix."""
+    content_bytes: int = attrs.field(default=0, init=False)
+    large_bytes: int = attrs.field(default=0, init=False)
+    """The part of ``content_bytes`` that is in large files."""
+    rope_bytes: int = attrs.field(default=0, init=False)
+    """The memory that large files take beside their blobs, above all for what was last appended."""
+    unused: dict[Name, int] = attrs.field(factory=dict, init=False)
+    """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
+    layouts: dict[Name, Layout] = attrs.field(factory=dict, init=False)
+    """Those of the files that have unused or enclosed bytes."""
+    reshaped: dict[Name, None] = attrs.field(factory=dict, init=False)
+    """The names whose layouts have changed. It isn't replicated: the compactor removes what it has looked at."""
+    _loaded_layouts: dict[int, Layout] = attrs.field(factory=dict, init=False)
+    """By the id of the content, which copies share."""
+    digest: int = attrs.field(default=0, init=False)
+    _by_identity: dict[int, Name] = attrs.field(factory=dict, init=False)
+    """The files whose identity isn't their version. Files that are only ever written cost no entry."""
+    _totals: dict[Name, int] = attrs.field(factory=dict, init=False)
+    """The `_total_of` of each file with many attributes."""
+
+    def __attrs_post_init__(self) -> None:
+        """Create the index of paths."""
+        self.by_path = PathIndex(self.names)
+
+    def get(self, name: Name) -> File | None:
+        """Return a file, or None if it doesn't exist."""
+        stored = self.files.get(name)
+        return None if stored is None else as_file(stored)
+
+    def name_of(self, identity: int, *guesses: Name) -> Name | None:
+        """Return the name of the file with an identity, if that has been renamed or edited, or is among the guesses."""
+        found = (name for name in guesses if (file := self.get(name)) and identity_of(file) == identity)
+        return self._by_identity.get(identity) or next(found, None)
+
+    def view(self, prefixes: tuple[Name, ...], start: Name) -> StoreView:
+        """Open a view of the files whose names start with one of the prefixes, from the name ``start`` on."""
+        return StoreView(prefixes, start, self.files, self.names, self.views)
+
+    def view_by_path(self, prefixes: tuple[Name, ...], start: Name) -> PathView:
+        """Open a view as `view` does, but in order of path."""
+        return PathView(prefixes, start, self.files, self.names, self.views, self.by_path)
+
+    def names_with(self, prefix: Name) -> Iterator[Name]:
+        """Yield the names that start with ``prefix``, in order. The table must not change meanwhile."""
+        names: Iterator[Name] = self.names.irange(prefix, prefix + _LAST_SUFFIX)
+        return names
+
+    def has_prefix(self, prefix: Name) -> bool:
+        """Return whether any name starts with ``prefix``. A folder's marker saves the search."""
+        return prefix in self.files or next(self.names_with(prefix), None) is not None
+
+    def count(self, prefix: Name) -> int:
+        """Count the files whose names start with ``prefix``."""
+        return int(self.names.bisect_right(prefix + _LAST_SUFFIX) - self.names.bisect_left(prefix))
+
+    @property
+    def resident_bytes(self) -> int:
+        """How much content stays in memory even if all blobs are evicted."""
+        return self.content_bytes - self.large_bytes + self.rope_bytes
+
+    def has_versions(self, names: Sequence[Name], versions: Sequence[int]) -> bool:
+        """Return whether these are different files, and each has its version; 0 means that it doesn't exist."""
+        current = [self.files.get(name, NO_FILE)[0] for name in names]
+        return current == [*versions] and len(set(names)) == len(names)
+
+    # Changes
+
+    def put(self, name: Name, file: StoredFile) -> None:
+        """Create or replace a file."""
+        old = self.files.get(name, NO_FILE)
+        if self.views:
+            for view in self.views:
+                view.save(name, old)
+        if old is NO_FILE:
+            self.by_path.add(name)
+            self.names.add(name)
+        old_version, old_deadline_us, old_size, old_content, old_attributes, _ = old
+        version, deadline_us, size, content, attributes, modified_us = file
+        if old_deadline_us or deadline_us:
+            if old_deadline_us:
+                self.deadlines.remove((old_deadline_us, old_version, name))
+            if deadline_us:
+                self.deadlines.add((deadline_us, version, name))
+            self.may_expire = bool(deadline_us or self.deadlines)
+            self.digest += fingerprint(0, deadline_us - old_deadline_us)
+        if self.quotas.by_prefix:
+            self.quotas.add(name, size - old_size, bool(version) - bool(old_version))
+        self.content_bytes += size - old_size
+        if size > PIECE_BYTES or old_size > PIECE_BYTES:
+            self.large_bytes += _if_large(size) - _if_large(old_size)
+        if type(content) is tuple or type(old_content) is tuple:
+            self.rope_bytes += _memory_if_rope(content) - _memory_if_rope(old_content)
+            if name in self.layouts and type(content) is bytes:
+                self.set_layout(name, None)
+        self.digest += version - old_version
+        if attributes == old_attributes:
+            attributes = old_attributes
+        else:
+            attributes = self._replace_attributes(name, old_attributes, attributes)
+        self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
+
+    def set_layout(self, name: Name, layout: Layout | None) -> None:
+        """Note the layout of a file's new content; None if it wastes nothing. Short content resets it by itself."""
+        if (old := self.layouts.pop(name, None)) is not None:
+            self.rope_bytes -= old.enclosed_bytes
+        unused_bytes, enclosed_bytes = (0, 0) if layout is None else (layout.unused_bytes, layout.enclosed_bytes)
+        self.quotas.add_unused(name, unused_bytes - self.unused.pop(name, 0))
+        if unused_bytes:
+            self.unused[name] = unused_bytes
+        if layout is not None and (unused_bytes or enclosed_bytes or layout.extra_pieces > _FEW_PIECES):
+            self.layouts[name], self.reshaped[name] = layout, None
+            self.rope_bytes += enclosed_bytes
+        else:
+            self.reshaped.pop(name, None)
+
+    def slice(self, name: Name, content: Content, start: int, end: int) -> Content:
+        """Return some bytes of any version of a file, without searching all pieces of a patched current one."""
+        layout = self.layouts.get(name)
+        return layout.slice(start, end) if layout and layout.content is content else slice_of(content, start, end)
+
+    def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
+        """Update the digest and the index, and return the new attributes in the form to store."""
+        if self._by_identity.get(identity := identity_in(old)) == name:  # A rename has added the new name already.
+            del self._by_identity[identity]
+        if identity := identity_in(new):
+            self._by_identity[identity] = name
+        old_total = self._totals.pop(name) if len(old) > FEW_ATTRIBUTES else _total_of(old) if old else 0
+        total = _total_of(new) if new else 0
+        self.digest += (crc32(name) + 1) * (total - old_total) << 160
+        if len(new) <= FEW_ATTRIBUTES:
+            return tuple(map(shared_attribute, new))
+        self._totals[name] = total
+        return new
+
+    def put_all(
+        self,
+        names: Sequence[Name],
+        version: int,
+        deadlines: Sequence[int],
+        contents: Sequence[bytes],
+        attributes: Sequence[Attributes],
+        modified_us: int,
+    ) -> tuple[list[int], list[int], list[Content]]:
+        """Create or replace small files, and return the versions, sizes and content that they had.
+
+        The files get the versions after ``version``. ``deadlines`` and ``attributes`` may be empty if none has any.
+        """
+        files, is_plain, place = self.files, not (deadlines or attributes or self.views), -1
+        old_versions, old_sizes = [0] * len(names), [0] * len(names)
+        old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
+        for name in names:
+            old_version, old_deadline_us, old_size, old_content, old_attributes, _ = files.get(name, NO_FILE)
+            place += 1  # `enumerate` and `zip` are slower.
+            version += 1
+            old_versions[place] = old_version
+            old_sizes[place] = old_size
+            old_contents[place] = old_content
+            content = contents[place]
+            size = len(content)
+            if is_plain and old_version and not old_deadline_us and not old_attributes and type(old_content) is bytes:
+                # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
+                files[name] = (version, 0, size, content, (), modified_us)
+                if size != old_size:
+                    self.content_bytes += size - old_size
+                    if self.quotas.by_prefix:
+                        self.quotas.add(name, size - old_size, 0)
+            else:
+                deadline_us, own = deadlines[place] if deadlines else 0, attributes[place] if attributes else ()
+                self.put(name, (version, deadline_us, size, content, own, modified_us))
+                self.digest -= version - old_version  # All versions are added below.
+        self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
+        return old_versions, old_sizes, old_contents
+
+    def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
+        """Replace a file's content by equal content."""
+        version, deadline_us, size, content, attributes, modified_us = self.files[name]
+        sealed = seal(content)
+        self.files[name] = version, deadline_us, size, sealed, attributes, modified_us
+        self.rope_bytes += _memory_if_rope(sealed) - _memory_if_rope(content)
+
+    def remove(self, name: Name) -> None:
+        """Remove a file, which must exist."""
+        self.put(name, NO_FILE)
+        del self.files[name]
+        self.names.remove(name)
+        self.by_path.remove(name)
+        for view in self.views:
+            view.name_removed(name)
+
+    # Quotas
+
+    def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
+        """Replace the limits for a prefix; without any, remove the quota."""
+        self.quotas.discard(prefix)
+        if bytes_max or files_max:
+            used_bytes = self.content_bytes
+            if prefix:  # A million files take a tenth of a second.
+                used_bytes = sum(map(size_in, map(self.files.__getitem__, self.names_with(prefix))))
+            unused = (size for name, size in self.unused.items() if name.startswith(prefix))
+            extra_bytes = sum(unused) if self.quotas.counts_unused else 0
+            self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix), extra_bytes))
+
+    def limits(self) -> list[tuple[Name, int, int]]:
+        """Return the arguments of `set_quota` for each quota."""
+        return [(quota.prefix, quota.bytes_max, quota.files_max) for quota in self.quotas.by_prefix.values()]
+
+    def has_room(self, names: Sequence[Name], sizes: Sequence[int]) -> bool:
+        """Return whether the quotas would allow these files even if all of them were new."""
+        quotas, total = self.quotas.by_prefix.values(), sum(sizes)
+        if len(quotas) <= len(names) and not any(quota.is_exceeded_by(total, len(names)) for quota in quotas):
+            return True  # This is faster than looking at the names.
+        return not self.quotas.exceeded_by(zip(names, sizes, repeat(1)))
+
+    # Expiry
+
+    def next_deadline_us(self) -> int | None:
+        """Return the earliest deadline; None if no file expires."""
+        return self.deadlines[0][0] if self.may_expire else None
+
+    def count_due(self, clock_us: int) -> int:
+        """Count the files that expire at ``clock_us`` or earlier."""
+        if not self.may_expire or self.deadlines[0][0] > clock_us:
+            return 0
+        due: int = self.deadlines.bisect_left((clock_us + 1,))
+        return due
+
+    def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:
+        """Return the latest deadline up to ``clock_us`` of a file with one of the prefixes; 0 if there is none.
+
+        If too many files are due to search them, return the latest deadline of any of them.
+        """
+        due = self.count_due(clock_us)
+        if due:
+            for deadline_us, _, name in self.deadlines.islice(0, due, reverse=True):
+                if due > DUE_FILES_SEARCHED or name.startswith(prefixes):
+                    return int(deadline_us)
+        return 0
+
+    def expire(self, files: int) -> list[tuple[Name, File]]:
+        """Remove the files that expire first, and return them in this order."""
+        due = [(name, as_file(self.files[name])) for _, _, name in self.deadlines[:files]]
+        for name, _ in due:
+            self.remove(name)
+        return due
+
+    # Snapshots
+
+    def load(
+        self,
+        names: Sequence[Name],
+        versions: Sequence[int],
+        deadlines: Sequence[int],
+        sizes: Sequence[int],
+        contents: Sequence[Content],
+        dates: Sequence[int],
+    ) -> None:
+        """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
+        self.content_bytes += sum(sizes)
+        if tuple in map(type, contents):
+            self.large_bytes += sum(size for size in sizes if size > PIECE_BYTES)
+            self.rope_bytes += sum(memory_of(content) for content in contents if type(content) is tuple)
+        self.digest += fingerprint(sum(versions), sum(deadlines))
+        if any(deadlines):
+            expiring = zip(deadlines, versions, names, strict=True)
+            self.deadlines.update([deadline for deadline in expiring if deadline[0]])
+            self.may_expire = True
+        self.by_path.load(names)
+        self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(()), dates), strict=True))
+
+    def load_layout(self, name: Name, content: Content) -> None:
+        """Note the layout of a file from a snapshot."""
+        self.set_layout(name, self._loaded_layouts.get(id(content)) or Layout.of(content))
+        if name in self.layouts:
+            self._loaded_layouts[id(content)] = self.layouts[name]
+
+    def load_attributes(self, name: Name, attributes: Attributes) -> None:
+        """Add attributes from a snapshot. Raises KeyError if there is no such file."""
+        self.put(name, as_file(self.files[name])._replace(attributes=attributes))
+
+    def finish_loading(self) -> None:
+        """Sort the names, which takes much longer if done chunk by chunk."""
+        self.names.update(self.files)
+        self.by_path.finish_loading()
+        self._loaded_layouts.clear()

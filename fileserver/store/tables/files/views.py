@@ -1,0 +1,263 @@
+"""Consistent views of the files, read in slices while the store keeps changing.
+
+Theory of operation
+    A view shows the files as they were when it was opened, in order of name. Opening it copies nothing. Before a file
+    changes that the view hasn't reached yet, the table gives the view the old record, which the view saves until it
+    gets there. A slice consists of the table's current records, replaced by the saved ones where there are any::
+
+        names already read      |  names still to come
+        a  b  c  d  e  f  g  h  |  i  j  k  l  m  n ...
+                             cursor    ^saved: k had version 7, l didn't exist
+
+    So the memory that a view needs depends on the changes made while it is open, not on the number of files.
+    :attr:`StoreView.saved_bytes` tells how much it is.
+
+Invariants
+    Only names with a prefix are saved, from the start on, and after the cursor. The first record saved for a name is
+    kept.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
+from heapq import merge
+from itertools import accumulate, chain, islice, repeat, takewhile, tee
+from operator import methodcaller
+from typing import Final
+
+import attrs
+from sortedcontainers import SortedKeyList, SortedList
+
+from fileserver.model.contents import pieces_of
+from fileserver.model.files import FOLDER, File
+from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges
+from fileserver.store.tables.files.path_index import PathIndex
+from fileserver.store.tables.files.stored_file import NO_FILE, StoredFile, as_file, size_in
+
+SAVED_FILE_BYTES: Final = 300
+"""The memory that a saved record takes, in addition to its content."""
+_AFTER_SLASH: Final = b"0"
+
+
+def _memory_of(record: StoredFile) -> int:
+    """Return what a saved file takes. Its blobs only take room on disk."""
+    content = as_file(record).content
+    return SAVED_FILE_BYTES + sum(len(piece) for piece in pieces_of(content) if isinstance(piece, bytes))
+
+
+@attrs.define(eq=False)
+class StoreView:
+    """The files whose names start with one of some prefixes, as they were when the view was opened.
+
+    Opened by `Store.view`. Read it to the end or call :meth:`close`; until then it slows down changes and uses memory.
+    """
+
+    _prefixes: tuple[bytes, ...]
+    """In order. None begins with another one."""
+    _start: bytes
+    """The name from which on they are shown."""
+    _records: Mapping[bytes, StoredFile] = attrs.field(repr=False)
+    """The table's files, by name."""
+    _names: SortedList = attrs.field(repr=False)
+    """The table's names, in order."""
+    _open_views: list[StoreView] = attrs.field(repr=False)
+    """The table's open views, this one included."""
+    _cursor: bytes | None = attrs.field(default=None, init=False)
+    """The last name read."""
+    _saved: dict[bytes, StoredFile] = attrs.field(factory=dict, init=False, repr=False)
+    """Old records of files that have changed since; `NO_FILE` for files created since."""
+    _removed_names: SortedList = attrs.field(factory=SortedList, init=False, repr=False)
+    """Names of saved files that have been removed from the table."""
+    saved_bytes: int = attrs.field(default=0, init=False)
+    """The memory that the saved files take. Contents that the table still has are counted too."""
+
+    def __attrs_post_init__(self) -> None:
+        """Ask the table for old records."""
+        self._open_views.append(self)
+
+    @property
+    def closed(self) -> bool:
+        """Whether the view was read to its end or closed."""
+        return self not in self._open_views
+
+    def next_slice(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, File]]:
+        """Return the next files, at least one and at most ``limit``; nothing at the end or if the view is closed.
+
+        With ``limit_bytes``, return at most that much content, unless the first file alone has more.
+        """
+        while not self.closed:
+            names = self._next_names(limit)
+            if not names:
+                self.close()
+                break
+            records = list(map(self._records.get, names, repeat(NO_FILE)))
+            if self._saved:
+                records = [self._saved.get(name, record) for name, record in zip(names, records, strict=True)]
+            if limit_bytes is not None:
+                fitting = bisect_right(list(accumulate(map(size_in, records))), limit_bytes) or 1
+                del names[fitting:], records[fitting:]
+            self._cursor = names[-1]
+            if self._saved:
+                self._forget(names)
+            files = list(zip(names, map(as_file, records), strict=True))
+            if NO_FILE in records:
+                files = [(name, record) for name, record in files if record.version]
+            if files:  # Otherwise all files of the slice are newer than the view.
+                return files
+        return []
+
+    def save(self, name: bytes, record: StoredFile) -> None:
+        """Save the record of a file that is about to change. Called by the table."""
+        if name.startswith(self._prefixes) and self._is_to_come(name) and name not in self._saved:
+            self._saved[name] = record
+            self.saved_bytes += _memory_of(record)
+
+    def _is_to_come(self, name: bytes) -> bool:
+        return name >= self._start if self._cursor is None else name > self._cursor
+
+    def _forget(self, names: Iterable[bytes]) -> None:
+        """Drop the saved records of files that have been read."""
+        for name in names:
+            record = self._saved.pop(name, None)
+            if record is not None:
+                self.saved_bytes -= _memory_of(record)
+        del self._removed_names[: self._removed_names.bisect_right(self._cursor)]
+
+    def name_removed(self, name: bytes) -> None:
+        """Remember the name of a saved file that was removed. Called by the table."""
+        if self._saved.get(name, NO_FILE) is not NO_FILE and name not in self._removed_names:
+            self._removed_names.add(name)
+
+    def close(self) -> None:
+        """Stop saving changes. Can be called more than once."""
+        if not self.closed:
+            self._open_views.remove(self)
+            self._records = {}  # A snapshot may replace the table, whose content has to be freed then.
+            self._saved.clear()
+            self.saved_bytes = 0
+            self._removed_names.clear()
+
+    def _next_names(self, limit: int) -> list[bytes]:
+        """Return up to ``limit`` names after the cursor, including those of files created since."""
+        names = self._names_after_cursor(self._names, limit)
+        if not self._removed_names:
+            return names
+        return sorted({*names, *self._names_after_cursor(self._removed_names, limit)})[:limit]
+
+    def _names_after_cursor(self, names: SortedList, limit: int) -> list[bytes]:
+        cursor = self._cursor
+        found: list[bytes] = []
+        for prefix in self._prefixes:
+            first = max(prefix, self._start)
+            following: Iterator[bytes] = (
+                names.irange(minimum=first)
+                if cursor is None or cursor < first
+                else names.irange(minimum=cursor, inclusive=(False, True))
+            )
+            if prefix:
+                following = takewhile(partial(_begins_with, prefix), following)
+            found += islice(following, limit - len(found))
+            if len(found) == limit:
+                break
+        return found
+
+
+@attrs.define(eq=False)
+class PathView(StoreView):
+    """A view in order of path, which can also show a folder in place of all files in it."""
+
+    _by_path: PathIndex = attrs.field(repr=False)
+    _next_path: bytes = attrs.field(default=b"", init=False)
+    """The lowest path that is still to come."""
+    _saved_names: SortedKeyList = attrs.field(factory=lambda: SortedKeyList(key=path_of), init=False, repr=False)
+    """The keys of `_saved`, in order of path."""
+
+    def __attrs_post_init__(self) -> None:
+        """Ask the table for old records."""
+        self._open_views.append(self)
+        self._next_path = path_of(self._start)
+
+    def next_slice(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, File]]:
+        """Return the next files, at least one and at most ``limit``; nothing at the end or if the view is closed."""
+        assert limit_bytes is None, "listings have no content"
+        files = [] if self.closed else [*islice(self._files(), limit)]
+        if files:
+            self._next_path = path_of(files[-1][0]) + b"\0"
+            self._forget_passed()
+        else:
+            self.close()
+        return files
+
+    def next_entries(self, limit: int, prefix: bytes) -> list[tuple[bytes, File]]:
+        """Return a slice in which `FOLDER` stands for the files with a further slash after ``prefix``.
+
+        It takes as long as it has entries, however many files are in its folders.
+        """
+        entries: list[tuple[bytes, File]] = []
+        files = iter(()) if self.closed else self._files()
+        while len(entries) < limit and (entry := next(files, None)):
+            if end := entry[0].find(b"/", len(prefix)) + 1:
+                entry = entry[0][:end], FOLDER
+                self._next_path = path_of(entry[0])[:-1] + _AFTER_SLASH
+                files = self._files()
+            else:
+                self._next_path = path_of(entry[0]) + b"\0"
+            entries.append(entry)
+        if entries:
+            self._forget_passed()
+        else:
+            self.close()
+        return entries
+
+    def save(self, name: bytes, record: StoredFile) -> None:
+        """Save the record of a file that is about to change. Called by the table."""
+        count = len(self._saved)
+        StoreView.save(self, name, record)
+        if len(self._saved) > count:
+            self._saved_names.add(name)
+
+    def name_removed(self, name: bytes) -> None:
+        """Do nothing: the name is among the saved ones if it is needed."""
+
+    def close(self) -> None:
+        """Stop saving changes. Can be called more than once."""
+        StoreView.close(self)
+        self._saved_names.clear()
+
+    def _forget_passed(self) -> None:
+        passed = self._saved_names.bisect_key_left(self._next_path)
+        for name in self._saved_names[:passed]:
+            self.saved_bytes -= _memory_of(self._saved.pop(name))
+        del self._saved_names[:passed]
+
+    def _is_to_come(self, name: bytes) -> bool:
+        return path_of(name) >= self._next_path
+
+    def _files(self) -> Iterator[tuple[bytes, File]]:
+        """Return the files that are still to come. The table must not change meanwhile."""
+        return chain.from_iterable(self._runs())
+
+    def _runs(self) -> Iterator[Iterable[tuple[bytes, File]]]:
+        """Yield the saved files, and between them runs of unchanged ones, which take no line of Python each."""
+        start = self._next_path
+        for name in self._saved_names.irange_key(start):
+            yield self._unchanged(start, path_of(name))
+            if self._saved[name] is not NO_FILE:
+                yield ((name, as_file(self._saved[name])),)
+            start = path_of(name) + b"\0"
+        yield self._unchanged(start, AFTER_ALL_PATHS)
+
+    def _unchanged(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, File]]:
+        ranges = [self._range(prefix, start, end) for prefix in self._prefixes]
+        names, keys = tee(ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of))
+        return zip(names, map(as_file, map(self._records.__getitem__, keys)), strict=True)
+
+    def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[bytes]:
+        ranges = (self._by_path.between(max(low, start), min(high, end)) for low, high in path_ranges(prefix))
+        return filter(methodcaller("startswith", prefix), chain.from_iterable(ranges))
+
+
+def _begins_with(prefix: bytes, name: bytes) -> bool:
+    return name.startswith(prefix)

@@ -1,0 +1,43 @@
+"""The kept versions that cost nothing, because a rename has passed their content on to another name.
+
+The content is charged under its new name. When that name gives it up, the old name's version has to be charged instead,
+or renames could fill the disks beyond any quota. Both have the same identity, by which this index finds the old one.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+
+import attrs
+
+from fileserver.model.files import File, Name, identity_in
+from fileserver.store.tables.kept.row import Row
+
+
+def _identity_of(version: Row | File) -> int:
+    return identity_in(version.attributes) or version.version
+
+
+@attrs.frozen(eq=False)
+class RenamedVersions:
+    """An index that follows from the rows alone, so snapshots don't have it."""
+
+    by_identity: dict[int, list[tuple[int, Name]]] = attrs.Factory(dict)
+    """The ids and names, oldest first."""
+
+    def count(self, row: Row, sign: int) -> None:
+        """Add a row if the sign is positive, or else remove it."""
+        identity, key = _identity_of(row), (row.id, row.name)
+        keys = self.by_identity.setdefault(identity, [])
+        if sign > 0:
+            insort(keys, key)
+        elif len(keys) > 1:
+            del keys[bisect_left(keys, key)]
+        else:
+            del self.by_identity[identity]
+
+    def before(self, version: Row | File) -> tuple[int, Name] | None:
+        """Return the id and the name of the last one from which a version descends."""
+        keys = self.by_identity.get(_identity_of(version), [])
+        place = bisect_left(keys, (version.version, b""))
+        return keys[place - 1] if place else None

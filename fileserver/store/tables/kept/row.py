@@ -1,0 +1,79 @@
+"""What the store knows of one change under a rule."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from fileserver.model.contents import Content
+from fileserver.model.files import Attributes, Name
+from fileserver.model.keeping.kept import Gap, Instant
+
+# A row has exactly one of the first three flags.
+CURRENT: Final = 1
+KEPT: Final = 2
+MARKER: Final = 4
+NULL: Final = 8
+"""S3 calls the row's id ``null``. At most one row of a name has this flag."""
+HAS_CONTENT: Final = 16
+"""If a kept version has neither this flag nor `EDITED`, its content is the beginning of the next row's."""
+BARE: Final = 32
+"""The marker has removed no file. It counts as a file for quotas, because no kept version bounds such markers."""
+EDITED: Final = 64
+"""The content of the kept version is only how it differs from the next (:mod:`fileserver.store.content.undo`)."""
+ANY_ROW: Final = CURRENT | KEPT | MARKER
+
+
+class Row(NamedTuple):
+    """A current version, a kept version or the marker of a deletion.
+
+    `since` and `until` are the first versions of transactions. So a row is visible at the version ``at`` if
+    ``since <= at < until``, and no instant shows half of a transaction. A row that has become current again keeps
+    its `since`, and the time in between is a gap.
+    """
+
+    name: Name
+    flags: int
+    id: int
+    """The version of the change. Unlike `version`, it stays if the row becomes current again or gets new times."""
+    version: int
+    since: int
+    since_us: int
+    """The date of `since`."""
+    until: int = 0
+    """0 while no change has followed."""
+    until_us: int = 0
+    until_clock_us: int = 0
+    size: int = 0
+    modified_us: int = 0
+    charged_bytes: int = 0
+    """What counts for quotas. Content that the next row, the file or its new name has is charged there."""
+    content: Content = b""
+    attributes: Attributes = ()
+    client: bytes = b""
+
+    @property
+    def numbers(self) -> tuple[int, ...]:
+        """The fields of `NUMBERS`."""
+        return self[2:12]
+
+    @property
+    def began(self) -> Instant:
+        """When the row became the latest."""
+        return Instant(self.since, self.since_us)
+
+    @property
+    def gap(self) -> Gap:
+        """What is unknown without a kept version."""
+        return Gap(self.began, Instant(self.until, self.until_us))
+
+    def ended(self, until: int, until_us: int, until_clock_us: int) -> Row:
+        """Return the row with another end, three times as fast as ``_replace``."""
+        return as_row((*self[:6], until, until_us, until_clock_us, *self[9:]))
+
+
+NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))
+"""The fields of a row that take eight bytes each."""
+as_row: Final[Callable[[tuple[Any, ...]], Row]] = partial(tuple.__new__, Row)
+"""Make a row of all its fields, twice as fast as ``Row(*fields)``."""

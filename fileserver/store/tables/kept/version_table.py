@@ -1,0 +1,368 @@
+"""The versions that rules keep, with the markers of deletions.
+
+Theory of operation
+    Each change under a rule adds a row (:mod:`fileserver.store.tables.kept.row`). While its version is current, the row
+    has only what the file lacks: the author, the instant and S3's id. The next change of the file completes the row
+    with the content and attributes, which makes it a kept version. A file that is older than its rule has no row until
+    then.
+
+    Content is shared with the files and the history. An append would still make a copy of small content for each
+    version, so the version that it replaces has none, and is read from the beginning of the next row that has some.
+    A version that patches replace has only what they have overwritten (:mod:`fileserver.store.content.undo`).
+
+    Since cluster version 4, a change of attributes counts as an append of nothing, and a change of times alone adds no
+    row. What a rename leaves behind is free while the new name has the content
+    (:mod:`fileserver.store.tables.kept.renamed`).
+
+Invariants
+    The rows of a name are in order of id, and also of ``version`` and ``since``. Only the last can be current.
+    A kept version without content is directly followed by a row of its name that has, or leads to, that content.
+    Whatever removes a version or fails to keep one adds a gap (:mod:`fileserver.store.tables.kept.rule_table`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import Final, NamedTuple
+
+import attrs
+
+from fileserver.model.contents import Content, memory_of, pieces_of, size_of, slice_from_end, unused_bytes
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
+from fileserver.model.quotas import Growth
+from fileserver.store.content.undo import rebuilt
+from fileserver.store.tables.kept.renamed import RenamedVersions
+from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
+from fileserver.store.tables.kept.row_index import RowIndex
+from fileserver.store.tables.kept.rule_table import RuleTable
+from fileserver.store.tables.quota_table import QuotaTable
+
+_KEEPING: Final = RuleState.KEEPING
+"""Looking up a member of an enum takes as long as two calls."""
+_WITHOUT_CONTENT: Final = bytes(flags for flags in range(256) if not flags & HAS_CONTENT)
+RECORDS_MAX: Final = 4096
+"""The most undo records in a row. Reading the oldest of these versions goes through all, in some tens of ms."""
+
+
+class Change(NamedTuple):
+    """One change of one file."""
+
+    name: Name
+    old: File | None
+    new: File | None
+    version: int
+    since: int
+    """The first version of its transaction."""
+    date_us: int
+    clock_us: int
+    client: bytes = b""
+    is_append: bool = False
+    old_unused_bytes: int = 0
+    undo: Content | None = None
+    """Set if patches have kept some of the old content."""
+    freed_bytes: int = 0
+    """What only undo records hold of blobs from now on, beside their own bytes."""
+    is_renamed: bool = False
+    """Whether the old content is charged under another name from now on."""
+    only_times: bool = False
+
+    @property
+    def kept_bytes(self) -> int:
+        """What keeping the old version is charged."""
+        if self.undo is not None:
+            return size_of(self.undo) + self.freed_bytes
+        return 0 if self.is_append or self.is_renamed or self.old is None else self.old.size + self.old_unused_bytes
+
+
+def _memory_of(content: Content) -> int:
+    if isinstance(content, bytes):
+        return len(content)
+    return memory_of(content) + sum([len(piece) for piece in content[1:-1] if type(piece) is bytes])
+
+
+@attrs.define(eq=False, repr=False)
+class VersionTable:
+    """The rules and rows of one store. The attributes are for reading only."""
+
+    _quotas: QuotaTable
+    rules: RuleTable = attrs.field(factory=RuleTable, init=False)
+    index: RowIndex = attrs.field(factory=RowIndex, init=False)
+    rows: int = attrs.field(default=0, init=False)
+    versions: int = attrs.field(default=0, init=False)
+    """How many rows are kept versions."""
+    charged_bytes: int = attrs.field(default=0, init=False)
+    resident_bytes: int = attrs.field(default=0, init=False)
+    """The memory that the content takes beside its blobs."""
+    digest: int = attrs.field(default=0, init=False)
+    removed: int = attrs.field(default=0, init=False)
+    """How many rows this server has removed since it loaded the store."""
+    _renamed: RenamedVersions = attrs.field(factory=RenamedVersions, init=False)
+
+    # Reading
+
+    def find(self, name: Name, version: int) -> Row | None:
+        """Return the row with this version or id."""
+        row = self.index.last_of(name, version)
+        return row if row is not None and version in (row.id, row.version) else None
+
+    def file_of(self, row: Row) -> File:
+        """Return a kept version with its content. It never expires."""
+        content = row.content
+        if not row.flags & HAS_CONTENT:
+            holder = self.index.next_of(row.name, row.id, HAS_CONTENT)
+            assert holder is not None, "see the invariants"
+            if records := [each.content for each in self.index.rows_of(row.name, row.id, holder.id, EDITED)]:
+                content = rebuilt(row.size, records, holder.content)
+            else:
+                content = slice_from_end(holder.content, holder.size, 0, row.size)
+        return File(row.version, 0, row.size, content, row.attributes, row.modified_us)
+
+    def takes_record(self, name: Name) -> bool:
+        """Return whether the next version of a file to be kept may be an undo record, and needn't be whole."""
+        earlier = self.index.last_flags(name, RECORDS_MAX + 1)[:-1]
+        return len(earlier) < RECORDS_MAX or bool(earlier.translate(None, _WITHOUT_CONTENT))
+
+    def can_pass_charge(self, name: Name, target: Name) -> bool:
+        """Return whether a rename leaves content under the same rule, and within all of its quotas."""
+        rule = self.rules.in_force(name)
+        if rule is None or rule.state is not _KEEPING or rule is not self.rules.in_force(target):
+            return False
+        return all(target.startswith(quota.prefix) for quota in self._quotas.applying_to(name))
+
+    def usage(self, prefix: Name) -> tuple[int, int]:
+        """Return the number of kept versions with a prefix, and the bytes that they are charged."""
+        if not prefix or not self.versions:
+            return self.versions, self.charged_bytes
+        spans = [*self.index.spans(prefix)]
+        return sum([span.kept for span in spans]), sum([span.charged_bytes for span in spans])
+
+    def charges(self, prefix: Name) -> tuple[int, int]:
+        """Return the files and the bytes that the rows with a prefix count for quotas."""
+        spans = [*self.index.spans(prefix)]
+        return sum([span.count_with(KEPT | BARE) for span in spans]), sum([span.charged_bytes for span in spans])
+
+    # Changes of files
+
+    def growth(self, changes: Iterable[Change]) -> list[Growth]:
+        """Return what `record` would add to the quotas, or a little more."""
+        growth: list[Growth] = []
+        seen = set()
+        for change in changes:
+            name, old, rule = change.name, change.old, self.rules.in_force(change.name)
+            if old is None and change.new is None:
+                growth.append((name, 0, 1))
+            if rule is None or old is None or change.only_times:
+                continue
+            if rule.state is not _KEEPING and not self._keeps(rule, self.index.row_of(name, old)):
+                continue
+            growth.append((name, change.kept_bytes, 1))
+            # A file that has all the versions that its rule allows can be replaced even if the quota is used up.
+            if rule.versions and name not in seen and (oldest := self._oldest_beyond(rule, name, rule.versions - 1)):
+                growth.append((name, -oldest.charged_bytes, -1))
+            seen.add(name)
+        return growth
+
+    def record(self, changes: Iterable[Change]) -> None:
+        """Keep what changes replace wherever a rule says so, and add the rows of the changes.
+
+        A rename of a folder has 10,000 changes. So the rows are added together, until a file comes up again.
+        """
+        waiting: dict[Name, KeepRule] = {}
+        rows: list[Row] = []
+        has_limits = False
+        for change in changes:
+            if (rule := self.rules.in_force(change.name)) is not None:
+                # The order of gaps is replicated state, so it mustn't depend on how a server groups expiries.
+                if change.name in waiting or (has_limits and rule.state is not _KEEPING):
+                    self._add(rows, waiting)
+                    waiting, rows, has_limits = {}, [], False
+                waiting[change.name] = rule
+                has_limits = has_limits or (rule.versions > 0 and rule.state is not RuleState.ENDED)
+                rows += self._rows_for(change, rule)
+        if waiting:
+            self._add(rows, waiting)
+
+    def _add(self, rows: list[Row], rules: dict[Name, KeepRule]) -> None:
+        """Add counted rows, and remove the versions that they push beyond the limits of their files."""
+        if rows and len(rules) == 1:
+            self.index.put(*rows)
+        else:
+            self.index.put_all(rows)
+        for name, rule in rules.items():
+            if rule.versions and (oldest := self._oldest_beyond(rule, name, rule.versions)):
+                self.remove_with_marker(oldest)
+
+    def _rows_for(self, change: Change, rule: KeepRule) -> list[Row]:
+        """Return the completed last row of the file and that of the change, if any, and count them."""
+        name, old, new, version, since, date_us, clock_us, client, is_append, _, undo, _, _, only_times = change
+        stored = self.index.last_of(name)
+        if stored is not None and stored.flags & CURRENT and (old is None or old.version != stored.version):
+            self.remove(stored)  # The backup from which it was restored lacked its file.
+            self.rules.add_gap(name, Gap(stored.began, Instant(since, date_us)))
+            stored = self.index.last_of(name)
+        last = stored if old is None else self.index.row_after(stored, name, old)
+        is_keeping = rule.state is _KEEPING
+        if only_times and last is not None and (is_keeping or rule.state is RuleState.SUSPENDED):
+            return [self._renumbered(last, version, is_stored=last is stored)]
+        if not is_keeping:
+            last = self._drop_unkept(rule, change, last)
+        rows = []
+        if last is not None:
+            name = last.name  # All rows of a file share one object.
+            if last.flags & CURRENT:
+                rows.append(self._completed(last, change))
+            elif not last.until:
+                rows.append(last.ended(since, date_us, clock_us))
+            if rows and last is stored:
+                self._count(last, -1)
+        if is_keeping or rule.state is RuleState.SUSPENDED:
+            flags = (CURRENT if new else MARKER if old else MARKER | BARE) | (0 if is_keeping else NULL)
+            row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client))
+            if (is_append or undo is not None) and new is not None and rows and rows[0].flags & KEPT:
+                row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
+            rows.append(row)
+        for row in rows:
+            self._count(row, 1)
+        return rows
+
+    def _renumbered(self, row: Row, version: int, *, is_stored: bool) -> Row:
+        """Return a current row with another version, and count it."""
+        if is_stored:
+            self._count(row, -1)
+        row = row._replace(version=version)
+        self._count(row, 1)
+        return row
+
+    @staticmethod
+    def _keeps(rule: KeepRule, row: Row) -> bool:
+        return rule.state is _KEEPING or (rule.state is RuleState.SUSPENDED and not row.flags & NULL)
+
+    def _drop_unkept(self, rule: KeepRule, change: Change, last: Row | None) -> Row | None:
+        """Remove what a change destroys under a rule that has ended or is suspended. Return ``last`` if it stays."""
+        name = change.name
+        is_lost = last is not None and bool(last.flags & CURRENT) and not self._keeps(rule, last)
+        if rule.state is RuleState.SUSPENDED:
+            dropped = self.index.next_of(name, mask=NULL)
+        else:
+            dropped = self.find(name, last.id) if last is not None and is_lost else None
+        if dropped is not None:
+            self.remove(dropped)
+        if is_lost and change.old is not None:
+            self.charge_old_name(change.old)
+        if rule.state is RuleState.ENDED:  # The change gets no row, so a revert to any earlier instant would miss it.
+            self.rules.add_gap(name, Gap(BEGINNING, Instant(change.version, change.date_us)))
+        elif last is not None and is_lost:
+            self.rules.add_gap(name, Gap(last.began, Instant(change.since, change.date_us)))
+        return None if is_lost or (last is not None and dropped is not None and dropped.id == last.id) else last
+
+    @staticmethod
+    def _completed(row: Row, change: Change) -> Row:
+        old = change.old
+        assert old is not None, "the row is that of a current file"
+        flags = row.flags & NULL | KEPT
+        content: Content = b""
+        if change.undo is not None:
+            flags, content = flags | EDITED, change.undo
+        elif not change.is_append:
+            flags, content = flags | HAS_CONTENT, old.content
+        numbers = change.since, change.date_us, change.clock_us, old.size, old.modified_us, change.kept_bytes
+        began = row.id, row.version, row.since, row.since_us
+        return as_row((row.name, flags, *began, *numbers, content, old.attributes, row.client))
+
+    def _oldest_beyond(self, rule: KeepRule, name: Name, count: int) -> Row | None:
+        """Return a file's oldest kept version if it has more than ``count``, and this rule limits that version."""
+        if self.versions <= count or self.index.count_kept(name) <= count or rule.state is RuleState.ENDED:
+            return None
+        oldest = self.index.next_of(name, mask=KEPT)
+        assert oldest is not None, "it was just counted"
+        return oldest if (self.rules.limiting(name, oldest.until) or rule).prefix == rule.prefix else None
+
+    # Changes of rows
+
+    def put(self, *rows: Row) -> None:
+        """Add rows that no other lies between. The first may replace one."""
+        if (old := self.index.put(*rows)) is not None:
+            self._count(old, -1)
+        for row in rows:
+            self._count(row, 1)
+
+    def remove(self, row: Row) -> None:
+        """Remove a row. The version before it takes over the content if it has none of its own."""
+        previous = self.index.last_of(row.name, row.id - 1)
+        if previous and previous.flags & (KEPT | HAS_CONTENT) == KEPT and row.flags & (HAS_CONTENT | EDITED):
+            content, flags = self.file_of(previous).content, previous.flags & ~EDITED | HAS_CONTENT
+            charged_bytes = previous.size + unused_bytes(pieces_of(content))
+            self.put(previous._replace(flags=flags, content=content, charged_bytes=charged_bytes))
+        elif row.charged_bytes and self._renamed.by_identity:
+            self.charge_old_name(row)
+        self.index.remove(row)
+        self._count(row, -1)
+        if row.flags & KEPT:  # A marker says nothing that the version before it doesn't.
+            self.rules.add_gap(row.name, row.gap)
+        self.removed += 1
+
+    def charge_old_name(self, lost: Row | File) -> None:
+        """Charge the kept version that has shared its content with a version that is no longer charged, if any."""
+        if (found := self._renamed.before(lost)) and (row := self.find(found[1], found[0])):
+            self.put(row._replace(charged_bytes=row.size + unused_bytes(pieces_of(row.content))))
+
+    def note_compacted(self, name: Name, version: int, content: Content, freed_bytes: int) -> None:
+        """Share a file's content again after it was replaced by equal content. Undo records hold what is freed."""
+        row = self.index.last_of(name)
+        if row is None or row.version != version or not row.flags & HAS_CONTENT:
+            return
+        self.put(row._replace(content=content))
+        earlier = next(self.index.rows_of(name, 0, row.id - 1, EDITED | HAS_CONTENT, reverse=True), None)
+        if earlier is not None and earlier.flags & EDITED:
+            self.put(earlier._replace(charged_bytes=earlier.charged_bytes + freed_bytes))
+
+    def remove_with_marker(self, row: Row) -> None:
+        """Remove a kept version, and the marker of its deletion if no older row is left."""
+        self.remove(row)
+        first = self.index.next_of(row.name)
+        if first is not None and first.flags & MARKER and first.since == row.until:
+            self.remove(first)
+
+    def _count(self, row: Row, sign: int) -> None:
+        self.rows += sign
+        self.digest += sign * (row.version * 256 + row.flags + (row.until << 72))
+        if row.flags & KEPT:
+            self.versions += sign
+            self.charged_bytes += sign * row.charged_bytes
+            self.resident_bytes += sign * _memory_of(row.content)
+            self._quotas.add(row.name, sign * row.charged_bytes, sign)
+            if not row.charged_bytes and row.size and row.flags & HAS_CONTENT:
+                self._renamed.count(row, sign)
+        elif row.flags & BARE:
+            self._quotas.add(row.name, 0, sign)
+
+    # Rules
+
+    def set_rule(self, prefix: Name, state: RuleState, age_us: int, versions: int, now: Instant) -> None:
+        """Add a rule or change it. It knows as much of the past as the rules that have covered its files so far."""
+        earlier = next(self.rules.covering(prefix), None)
+        ended = now.version if state is RuleState.ENDED else 0
+        rule = KeepRule(prefix, state, age_us, versions, now if earlier is None else earlier.known_since, ended)
+        self.rules.put(rule)
+        self.dissolve(rule)
+
+    def can_dissolve(self, rule: KeepRule) -> bool:
+        """Return whether a rule has ended, and neither a kept version nor another rule needs it."""
+        if rule.state is not RuleState.ENDED or self.usage(rule.prefix)[0]:
+            return False
+        return self._has_parent(rule) or next(self.rules.within(rule.prefix), None) is None
+
+    def dissolve(self, rule: KeepRule) -> None:
+        """Take a step towards removing a rule with its remaining rows, if that is possible."""
+        if self.can_dissolve(rule):
+            rows = [] if self._has_parent(rule) else [*islice(self.index.rows_with(rule.prefix), PURGED_AT_ONCE)]
+            for row in rows:
+                self.remove(row)
+                self.rules.add_gap(row.name, Gap(BEGINNING, Instant(row.version, row.since_us)))
+            if len(rows) < PURGED_AT_ONCE:
+                self.rules.remove(self.rules.by_prefix[rule.prefix])
+
+    def _has_parent(self, rule: KeepRule) -> bool:
+        return any(each.prefix != rule.prefix for each in self.rules.covering(rule.prefix))

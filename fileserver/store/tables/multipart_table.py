@@ -1,0 +1,107 @@
+"""The unfinished multipart uploads of a store, indexed by path and by deadline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from hashlib import blake2b
+from heapq import merge
+from itertools import chain
+from typing import TypeAlias
+
+import attrs
+from sortedcontainers import SortedDict, SortedList
+
+from fileserver.model.blobs import Extent
+from fileserver.model.contents import pieces_of, unused_bytes
+from fileserver.model.files import Name
+from fileserver.model.multipart import MultipartUpload
+from fileserver.model.names import AFTER_ALL_PATHS, path_of, stem_of
+from fileserver.model.quotas import Growth
+from fileserver.store.tables.quota_table import QuotaTable
+
+UploadChange: TypeAlias = tuple[MultipartUpload | None, MultipartUpload | None]
+"""An upload before and after a change."""
+
+
+def growth_of(change: UploadChange) -> list[Growth]:
+    """Return what a change adds to the use of quotas."""
+    signed = zip(change, (-1, 1), strict=True)
+    return [(upload.name, sign * upload.size, sign * upload.files) for upload, sign in signed if upload]
+
+
+def unused_growth_of(change: UploadChange, quotas: QuotaTable) -> list[tuple[Name, int]]:
+    """Return what a change adds to the unused bytes of quotas."""
+    old, new = change
+    if old and new and len(new.parts) > len(old.parts):  # Going through all parts for each new one would be quadratic.
+        pieces = pieces_of([*new.parts.values()][-1].content)
+        if not any(type(piece) is Extent and len(piece) < piece.blob.id.size for piece in pieces):
+            return []
+    return [
+        (upload.name, sign * unused_bytes(chain.from_iterable(pieces_of(it.content) for it in upload.parts.values())))
+        for upload, sign in zip(change, (-1, 1), strict=True)
+        if upload and quotas.counts_unused and quotas.applying_to(upload.name)
+    ]
+
+
+def _key(upload: MultipartUpload) -> tuple[bytes, Name, bytes]:
+    return path_of(upload.name), upload.name, upload.id
+
+
+def _fingerprint(upload: MultipartUpload) -> int:
+    """Return what an upload adds to the digest. The revision identifies its parts, as a version identifies content."""
+    text = ascii((*upload[:-1], len(upload.parts)))
+    return int.from_bytes(blake2b(text.encode(), digest_size=16).digest(), "little")
+
+
+@attrs.define(eq=False, repr=False)
+class MultipartTable:
+    """All unfinished uploads. Its attributes are for reading only."""
+
+    _uploads: SortedDict = attrs.field(factory=SortedDict, init=False)
+    """By path, name and id."""
+    deadlines: SortedList = attrs.field(factory=SortedList, init=False)
+    """A tuple (deadline in microseconds, name, id) for each upload."""
+    entries: int = attrs.field(default=0, init=False)
+    """The number of uploads and parts."""
+    content_bytes: int = attrs.field(default=0, init=False)
+    digest: int = attrs.field(default=0, init=False)
+
+    def get(self, name: Name, upload_id: bytes) -> MultipartUpload | None:
+        """Return an upload, or None if it doesn't exist."""
+        upload: MultipartUpload | None = self._uploads.get((path_of(name), name, upload_id))
+        return upload
+
+    def copy(self) -> list[MultipartUpload]:
+        """Return all uploads by path and id."""
+        return [*map(self._uploads.__getitem__, self._uploads)]
+
+    def scan(self, prefixes: tuple[Name, ...], start: Name = b"", after: bytes = b"") -> Iterator[MultipartUpload]:
+        """Yield the uploads with one of the prefixes by path and id, after the id ``after`` of the name ``start``."""
+        return merge(*(self._scan(prefix, (path_of(start), start, after)) for prefix in prefixes), key=_key)
+
+    def _scan(self, prefix: Name, after: tuple[bytes, ...]) -> Iterator[MultipartUpload]:
+        path = path_of(stem_of(prefix))
+        for key in self._uploads.irange(max(after, (path,)), (path + AFTER_ALL_PATHS,), inclusive=(False, False)):
+            if (upload := self._uploads[key]).name.startswith(prefix):
+                yield upload
+
+    def first_due(self, clock_us: int) -> MultipartUpload | None:
+        """Return the upload that expires first, if it does so at ``clock_us`` or earlier."""
+        return self.get(*self.deadlines[0][1:]) if self.deadlines and self.deadlines[0][0] <= clock_us else None
+
+    def apply(self, change: UploadChange) -> None:
+        """Add, replace or remove an upload."""
+        old, new = change
+        if old is not None:
+            del self._uploads[_key(old)]
+            self.deadlines.remove((old.deadline_us, old.name, old.id))
+            self._count(old, -1)
+        if new is not None:
+            self._uploads[_key(new)] = new
+            self.deadlines.add((new.deadline_us, new.name, new.id))
+            self._count(new, 1)
+
+    def _count(self, upload: MultipartUpload, sign: int) -> None:
+        self.entries += sign * (1 + len(upload.parts))
+        self.content_bytes += sign * upload.size
+        self.digest += sign * _fingerprint(upload)
