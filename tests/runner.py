@@ -31,11 +31,11 @@ PARTS = {
     "stage2": "tests/stage2_statemachine",
     "stage3": "tests/stage3_raftnode",
     "stage4": "tests/stage4_cluster",
-    "browser": "tests/browser",
+    "browser": "tests/stage4_cluster/browser",
     "project": "tests/project",
     "stage5": "tests/stage5_evidence",
     "stage6": "tests/stage6_speed",
-    "simulation": "tests/simulation",
+    "simulation": "tests/stage5_evidence/simulation",
 }
 STEPS = ("quick", "lint", "types", "tests", "thorough", "evidence", "all")
 DEFAULT = ("lint", "types", "tests")
@@ -47,7 +47,7 @@ QUICK = (
     ),
     PARTS["stage1"],
     PARTS["stage2"],
-    "tests/test_layering.py",
+    "tests/project/test_layering.py",
 )
 """A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
 COVERED = (
@@ -96,7 +96,7 @@ ALONE = (
 INSTALLATION = "tests/project/test_installation.py"
 """It creates environments and installs packages, which is too slow for every run of ``bin/test``."""
 SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
-SAMPLES = ("tests/simulation/scenarios", "tests/simulation/test_seeds.py")
+SAMPLES = ("tests/stage5_evidence/simulation/scenarios", "tests/stage5_evidence/simulation/test_seeds.py")
 """The part of the evidence that every ``bin/test`` runs, with a few seeds."""
 WORKERS = 3
 """More than the two processors of CI, as many tests mostly wait."""
@@ -149,10 +149,9 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
 def test_paths(*more: str) -> list[str]:
     """Return the arguments with which pytest runs all tests but the evidence, and some more."""
     # Tests that wait come first, and short ones that compute come last, so that no processor is idle at the end.
-    waiting = [PARTS[part] for part in ("browser", "project", "stage4", "stage6")]
+    waiting = [PARTS[part] for part in ("project", "stage4", "stage6")]
     computing = [PARTS[part] for part in ("stage3", "stage2", "stage1")]
-    top_level = sorted(map(str, Path("tests").glob("test_*.py")))
-    return [*waiting, *more, *top_level, *computing, *ignored((*ALONE, INSTALLATION))]
+    return [*waiting, *more, *computing, *ignored((*ALONE, INSTALLATION))]
 
 
 def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
@@ -172,7 +171,7 @@ def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
 
 def evidence_steps(workers: int, pytest_options: list[str]) -> list[Step]:
     """Return the steps of ``bin/test evidence``."""
-    files = (INSTALLATION, "tests/simulation/test_planted_bugs.py", PARTS["stage5"], PARTS["simulation"])
+    files = (INSTALLATION, "tests/stage5_evidence/simulation/test_planted_bugs.py", PARTS["stage5"])
     simulation = ["fileserver.cli", "simulate", "--seeds", str(SEEDS), "--jobs", str(workers)]
     return [
         Step("pytest: evidence", pytest(workers, *files, *ignored(ALONE), *pytest_options), is_thorough=True),

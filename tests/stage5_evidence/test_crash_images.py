@@ -21,16 +21,24 @@ from raftnode.storage.log_format import SegmentHeader
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.segments import SpareSegments
 from statemachine.interface.events import HardState
-from tests.crash_images import __main__ as program
-from tests.crash_images import blobs, flips
-from tests.crash_images.flips import judge_flips
-from tests.crash_images.images import Disk, digest
-from tests.crash_images.judge import Judge, Wrong
-from tests.crash_images.life import Life, small_pieces
-from tests.crash_images.plan import CASES, SAMPLE, run_blob_crashes, run_blob_flips, run_flips, run_life, run_scenario
-from tests.crash_images.recorder import Kind, Operation, Promise, Recorder, image_of
-from tests.crash_images.scenarios import SCENARIOS
 from tests.stage3_raftnode.storage.storage_tools import run, small_segments
+from tests.stage5_evidence.crash_images import __main__ as program
+from tests.stage5_evidence.crash_images import blobs, flips
+from tests.stage5_evidence.crash_images.flips import judge_flips
+from tests.stage5_evidence.crash_images.images import Disk, digest
+from tests.stage5_evidence.crash_images.judge import Judge, Wrong
+from tests.stage5_evidence.crash_images.life import Life, small_pieces
+from tests.stage5_evidence.crash_images.plan import (
+    CASES,
+    SAMPLE,
+    run_blob_crashes,
+    run_blob_flips,
+    run_flips,
+    run_life,
+    run_scenario,
+)
+from tests.stage5_evidence.crash_images.recorder import Kind, Operation, Promise, Recorder, image_of
+from tests.stage5_evidence.crash_images.scenarios import SCENARIOS
 
 
 @pytest.mark.parametrize("name", SCENARIOS)

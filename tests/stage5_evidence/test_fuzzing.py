@@ -14,15 +14,15 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.fuzzing import cli, worker
-from tests.fuzzing.cbor_changes import with_one_change
-from tests.fuzzing.containers import chunks, join_files, join_parts, split_files, split_parts
-from tests.fuzzing.disk_targets import repair_log
-from tests.fuzzing.findings import FindingKind
-from tests.fuzzing.judging import Summary, replay
-from tests.fuzzing.loop import Fuzzer
-from tests.fuzzing.target import Target
-from tests.fuzzing.targets import TARGETS
+from tests.stage5_evidence.fuzzing import cli, worker
+from tests.stage5_evidence.fuzzing.cbor_changes import with_one_change
+from tests.stage5_evidence.fuzzing.containers import chunks, join_files, join_parts, split_files, split_parts
+from tests.stage5_evidence.fuzzing.disk_targets import repair_log
+from tests.stage5_evidence.fuzzing.findings import FindingKind
+from tests.stage5_evidence.fuzzing.judging import Summary, replay
+from tests.stage5_evidence.fuzzing.loop import Fuzzer
+from tests.stage5_evidence.fuzzing.target import Target
+from tests.stage5_evidence.fuzzing.targets import TARGETS
 
 INPUTS_COUNT = 2_000
 EDITS = st.lists(

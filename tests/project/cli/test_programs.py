@@ -188,7 +188,7 @@ def test_torture_without_faults_must_be_requested_explicitly() -> None:
         (1, "fileserver.cli.fileserver", ["--help"]),
         (1, "fileserver.lab.cli.torture", ["--help"]),
         (1, "fileserver.lab.cli.simulate", ["--seed", "5", "--trace", "--seconds", "1"]),
-        (1, "tests.fuzzing.cli", ["parser", "--inputs", "1"]),
+        (1, "tests.stage5_evidence.fuzzing.cli", ["parser", "--inputs", "1"]),
     ],
 )
 def test_output_that_cannot_be_written_is_reported_in_one_line(status: int, module: str, arguments: list[str]) -> None:

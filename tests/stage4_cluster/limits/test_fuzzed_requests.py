@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.fuzzing.server.rounds import Round
-from tests.fuzzing.server.subject import Subject
+from tests.stage5_evidence.fuzzing.server.rounds import Round
+from tests.stage5_evidence.fuzzing.server.subject import Subject
 
 CONVERSATIONS = 1000
 

@@ -1,4 +1,4 @@
-"""The web page as browsers get it. tests/browser has what it does."""
+"""The web page as browsers get it. tests/stage4_cluster/browser has what it does."""
 
 from __future__ import annotations
 

@@ -1,0 +1,50 @@
+"""Bugs in making backups and in restoring them. All of them patch the product."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from unittest.mock import patch
+
+import attrs
+
+from fileserver.backup import restoring
+from fileserver.model.settings import ClusterSettings
+from fileserver.protocol import replies
+from tests.stage5_evidence.planted.buggy_server import BuggyServer
+
+_KEEPING = "keepers=2 users=0 watchers=0 clients=2 think-us=200000 faults=none servers=1"
+
+
+class RestoreDropsVersionsBeforePurgedOne(BuggyServer):
+    """After a restore, a log file has lost all versions that are older than a purged one."""
+
+    conditions = f"{_KEEPING} weights=1,1,1,1,1,12,1"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Let the store take a purged version for one whose content was lost."""
+        return patch.object(restoring, "UNBROKEN", b"")
+
+
+class BackupLacksIdentities(BuggyServer):
+    """After a restore, a file that was renamed or edited counts as another file."""
+
+    conditions = _KEEPING
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Leave them out of the dump."""
+        return patch.object(replies, "has_origin", lambda _attributes: False)
+
+
+class RestoreForgetsGaps(BuggyServer):
+    """After a restore, reverting a folder deletes a file whose version of that time was purged."""
+
+    conditions = _KEEPING
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Leave them out of the settings."""
+        encode = ClusterSettings.encode
+
+        def without_gaps(settings: ClusterSettings) -> bytes:
+            return encode(attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=())))
+
+        return patch.object(ClusterSettings, "encode", without_gaps)

@@ -1,0 +1,64 @@
+"""All planted bugs, by name."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.stage5_evidence.planted import (
+    application,
+    backups,
+    blobs,
+    buckets,
+    client,
+    consensus,
+    dates,
+    disk,
+    features,
+    folders,
+    history,
+    kept,
+    lost_disks,
+    lost_majority,
+    membership,
+    messages,
+    mounts,
+    multipart,
+    past,
+    permissions,
+    proposals,
+    replies,
+    uploads,
+)
+from tests.stage5_evidence.planted.buggy_server import BuggyServer, name_of
+
+BUGS: Final[dict[str, type[BuggyServer]]] = {
+    name_of(bug): bug
+    for module in (
+        messages,
+        disk,
+        application,
+        history,
+        past,
+        kept,
+        backups,
+        dates,
+        buckets,
+        permissions,
+        consensus,
+        membership,
+        lost_disks,
+        lost_majority,
+        replies,
+        features,
+        folders,
+        multipart,
+        blobs,
+        uploads,
+        proposals,
+        client,
+        mounts,
+    )
+    for bug in vars(module).values()
+    if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__
+    if not bug.__name__.startswith("_")
+}

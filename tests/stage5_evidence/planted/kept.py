@@ -1,0 +1,124 @@
+"""Bugs in keeping versions, in removing them, and in showing the past. All of them patch the product."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest.mock import patch
+
+import attrs
+
+from fileserver.model.rule_set import RuleSet
+from fileserver.store.queries.due import Due
+from fileserver.store.queries.past import Past
+from fileserver.store.tables.kept.row import Row
+from fileserver.store.tables.kept.rule_table import RuleTable
+from fileserver.store.tables.kept.version_table import Change, VersionTable
+from fileserver.store.tables.purges import Purges
+from tests.stage5_evidence.planted.buggy_server import BuggyServer
+
+_KEEPING = "keepers=2 users=0 watchers=0 clients=2 think-us=200000 expires=0.3 pipelined=0.3 transactions=0.3"
+_CALM = f"{_KEEPING} faults=none servers=1 files=10"
+
+
+class ExpiredFileNotKept(BuggyServer):
+    """A file that was given an expiry by mistake can't be brought back."""
+
+    conditions = _CALM
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Let files expire without a look at the rules."""
+        record = VersionTable.record
+
+        def without_expiries(table: VersionTable, changes: Iterable[Change]) -> None:
+            record(table, (each for each in changes if not (each.old and each.old.deadline_us == each.clock_us)))
+
+        return patch.object(VersionTable, "record", without_expiries)
+
+
+class FastPathKeepsNothing(BuggyServer):
+    """Ransomware that sends plain writes leaves no earlier versions behind."""
+
+    conditions = _CALM
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Forget the rules in the shortcut for writes."""
+        return patch.object(RuleTable, "covered", lambda _table, _names: [])
+
+
+class PastShowsHalfATransaction(BuggyServer):
+    """A folder is restored with the new index and the old data."""
+
+    conditions = _CALM
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Leave out what the same transaction has written after the version that was asked for."""
+        page = Past.page
+
+        def half(past: Past, prefixes: tuple[bytes, ...], start: bytes, at: int, *others: Any) -> object:
+            files, following = page(past, prefixes, start, at, *others)
+            return [(name, file) for name, file in files if file.version <= at], following
+
+        return patch.object(Past, "page", half)
+
+
+class GapsMissingInSnapshots(BuggyServer):
+    """After a restart, a server shows a folder of yesterday without the files that were purged since."""
+
+    conditions = f"{_KEEPING} faults=kill fault-pause-us=1000000 snapshot-log-bytes=330"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Load only the rules."""
+        load = RuleTable.load
+
+        def without_gaps(table: RuleTable, rule_set: RuleSet) -> None:
+            load(table, attrs.evolve(rule_set, gaps=()))
+
+        return patch.object(RuleTable, "load", without_gaps)
+
+
+class KeptVersionRemovedEarly(BuggyServer):
+    """A version is gone before the time that its rule has promised."""
+
+    conditions = _CALM
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Count the age from a second earlier."""
+        exceeds_limits = Due.exceeds_limits
+
+        def early(due: Due, row: Row, *, is_first: bool) -> bool:
+            return exceeds_limits(due, row._replace(until_clock_us=row.until_clock_us - 1_000_000), is_first=is_first)
+
+        return patch.object(Due, "exceeds_limits", early)
+
+
+class PurgeLeavesTheHistory(BuggyServer):
+    """A purged password can still be read, because no rule had kept that version."""
+
+    conditions = f"{_CALM} past=0.5"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Remove only kept versions."""
+        return patch.object(Purges, "add", lambda _purges, _purged: None)
+
+
+class DueVersionsStay(BuggyServer):
+    """The disks fill up with versions that their rule has given up long ago."""
+
+    conditions = _CALM
+    seconds = 5
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Find nothing."""
+        return patch.object(Due, "commands", lambda _due: iter(()))
+
+
+class KeptVersionsTakeNoQuota(BuggyServer):
+    """A user fills the disks by overwriting one file again and again."""
+
+    conditions = "keepers=2 users=2 watchers=0 clients=1 think-us=200000 faults=none servers=1 files=2"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Accept a change if its new file alone fits."""
+        return patch.object(VersionTable, "growth", lambda _table, _changes: [])

@@ -1,0 +1,75 @@
+"""Bugs in how a new cluster is made of one server's files, when a majority is lost for good."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from unittest.mock import patch
+
+import attrs
+
+from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.server.directory import new_cluster
+from fileserver.server.directory.new_cluster import NewCluster
+from fileserver.server.directory.replay import replay
+from fileserver.store.store import Store
+from fileserver.store.tables import imports
+from raftnode.sessions.replica import Replica
+from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
+from statemachine.interface.events import EntriesRun
+from tests.stage5_evidence.planted.buggy_server import BuggyServer
+
+CONDITIONS = "faults=recovery servers=5 think-us=100000"
+
+
+class VersionsReusedAfterRecovery(BuggyServer):
+    """After a recovery, another client gets a fencing token that a lost change had."""
+
+    known_from = "etcd#16028"
+    conditions = f"{CONDITIONS} weights=0,0,6,0,0,0,0"
+
+    def make_new_cluster(self) -> NewCluster:
+        """Go on with the next version."""
+        with patch.object(imports, "SKIPPED_VERSIONS", 0):
+            return super().make_new_cluster()
+
+
+class OldServersRejoinAfterRecovery(BuggyServer):
+    """A server of the old cluster brings back changes that the new one doesn't have."""
+
+    conditions = "faults=recovery,partition fault-pause-us=1000000 servers=5 think-us=100000 snapshot-log-bytes=70"
+    first_seed = 18
+
+    def refuses(self, _other: SimulatedServer) -> bool:
+        """Talk to everybody."""
+        return False
+
+
+class EndOfLogLostInRecovery(BuggyServer):
+    """The new cluster lacks the last changes, though the server that it was made of had them."""
+
+    conditions = CONDITIONS
+
+    def make_new_cluster(self) -> NewCluster:
+        """Read all but the entries of the last term."""
+
+        def without_end(
+            snapshots: SnapshotStore, snapshot: SnapshotMeta | None, runs: Sequence[EntriesRun], on_sealed: Callable
+        ) -> tuple[Store, Replica]:
+            return replay(snapshots, snapshot, runs[:-1], on_sealed)
+
+        with patch.object(new_cluster, "replay", without_end):
+            return super().make_new_cluster()
+
+
+class EmptySurvivorFoundsCluster(BuggyServer):
+    """The server that a cluster was recovered from loses its disk, and acknowledges changes in a cluster of its own."""
+
+    conditions = "faults=recovery,lost-disk,partition fault-pause-us=1000000 servers=3 clients=2"
+    seconds = 60
+    first_seed = 44
+
+    def start(self) -> None:
+        """Ignore "new_cluster": false."""
+        super().start()
+        if self.up:
+            self.node.raft.options = attrs.evolve(self.node.raft.options, may_found=True)

@@ -1,0 +1,79 @@
+"""Bugs in what users may do, and in what belongs to their files."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import cbor2
+
+from fileserver.model.users import ALL_RIGHTS, Author, Rights
+from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, FLAGGED, QUOTAS, USERS
+from fileserver.store.store import Store
+from fileserver.store.tables.users import UserTable
+from raftnode.sessions.replica import Machine
+from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
+from tests.stage5_evidence.planted.buggy_server import BuggyServer
+
+_REPAIRED = "faults=partition,lost-disk snapshot-log-bytes=330 segment-bytes=1000 think-us=100000"
+
+
+class _Incomplete(BuggyMachine):
+    """Leaves some chunks out of its snapshots."""
+
+    kinds: tuple[int, ...]
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the other chunks."""
+        for chunk in self._machine.snapshot():
+            if cbor2.loads(chunk)[0] not in self.kinds:
+                yield chunk
+
+
+class UsersMissingInSnapshots(ApplicationBug):
+    """Everybody can change every file of a server that was repaired."""
+
+    conditions = f"{_REPAIRED} users=2"
+
+    class Application(_Incomplete):
+        """Leaves the users out."""
+
+        kinds = (USERS,)
+
+
+class QuotasMissingInSnapshots(ApplicationBug):
+    """A server that was repaired accepts more files than the others do."""
+
+    conditions = f"{_REPAIRED} users=2"
+
+    class Application(_Incomplete):
+        """Leaves the quotas out."""
+
+        kinds = (QUOTAS,)
+
+
+class FlagsMissingInSnapshots(ApplicationBug):
+    """Programs that use memcached's protocol take numbers for text after a server was repaired."""
+
+    conditions = f"{_REPAIRED} flagged=0.5 insistent=0.0"
+
+    class Application(_Incomplete):
+        """Leaves the flags out."""
+
+        kinds = (FLAGGED, ATTRIBUTES)
+
+
+class DeniedChangesMade(BuggyServer):
+    """A user whose permission was taken away goes on changing files."""
+
+    conditions = "faults=none users=3 think-us=100000"
+
+    def make_machine(self, store: Store) -> Machine:
+        """Allow everything."""
+        store.users = _Generous()
+        return super().make_machine(store)
+
+
+class _Generous(UserTable):
+    def rights(self, author: Author | None) -> Rights:
+        """Return all."""
+        return ALL_RIGHTS

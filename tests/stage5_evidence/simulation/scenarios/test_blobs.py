@@ -1,0 +1,85 @@
+"""Catching up on large content, and repairing it. `Cluster.finish` checks that exactly the needed files are left."""
+
+from __future__ import annotations
+
+import errno
+
+from raftnode.attachments import ApplicationMessage
+from raftnode.storage.simulated_disk import Call
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.requests import delete, read, write
+from tests.stage5_evidence.simulation.scenarios.seeds import scenario
+
+SIZE = 140_000
+SNAPSHOTS = Settings(snapshot_log_bytes=100_000, history_bytes=2_000)
+
+
+def write_large_files(cluster: Cluster, server: int) -> bytes:
+    """Write so much that the file "0" is only in a blob, and return its content."""
+    contents = [cluster.rng.randbytes(SIZE) for _ in range(5)]
+    for number, content in enumerate(contents):
+        cluster.change(server, write(b"%d" % number, content))
+    cluster.run_for(SECOND_US)
+    return contents[0]
+
+
+def leave_behind(cluster: Cluster) -> tuple[int, int]:
+    """Return the leader, and a server that is down and will need a snapshot."""
+    leader = cluster.wait_for_leader()
+    cluster.change(leader)
+    cluster.crash(behind := cluster.rng.choice(cluster.others(leader)))
+    cluster.run_for(2 * SECOND_US)
+    write_large_files(cluster, leader)
+    return leader, behind
+
+
+@scenario(SNAPSHOTS)
+def test_a_leader_that_has_yet_to_apply_a_delete_again_reports_no_damage(cluster: Cluster) -> None:
+    """In most seeds its snapshot names the deleted content, and it commits nothing before that is installed."""
+    leader, behind = leave_behind(cluster)
+    files = cluster.server(leader).blob_files
+    assert cluster.get(leader, delete(b"0"))[0].ok
+    cluster.wait(lambda: len(files.names()) == 4, 30 * SECOND_US, "the deleted content is removed")
+    cluster.crash(*cluster.others(behind))
+    cluster.restart(leader, behind)
+    cluster.change(behind)
+    assert [cluster.server(each).blobs.repairs.damage_count for each in (leader, behind)] == [0, 0]
+
+
+@scenario(SNAPSHOTS)
+def test_catching_up_goes_on_soon_after_many_lost_requests(cluster: Cluster) -> None:
+    _, behind = leave_behind(cluster)
+    cluster.network.lets_pass = lambda _sender, _to, message: not isinstance(message, ApplicationMessage)
+    cluster.restart(behind)
+    cluster.run_for(20 * SECOND_US)
+    assert not cluster.server(behind).blob_files.names()
+    cluster.network.lets_pass = None
+    cluster.wait_until_equal(within_us=5 * SECOND_US)
+
+
+@scenario(Settings(servers=1, snapshot_log_bytes=100_000))
+def test_a_single_server_gets_over_a_failed_read(cluster: Cluster) -> None:
+    server = cluster.server(only := cluster.wait_for_leader())
+    content = write_large_files(cluster, only)
+    server.blob_files.note_harm(min(server.store.sealer.table.ids()))
+    server.disk.fail(Call.READ, errno.EIO, server.blob_files.names()[0])
+    cluster.crash(only)
+    cluster.restart(only)
+    cluster.wait(lambda: server.blobs.repairs.repair_count == 1, 5 * SECOND_US, "the file counts as repaired")
+    assert cluster.get(only, read(b"0"))[0].content == content
+
+
+@scenario(SNAPSHOTS)
+def test_what_was_fetched_for_an_earlier_snapshot_is_removed_if_it_is_deleted_meanwhile(cluster: Cluster) -> None:
+    leader, behind = leave_behind(cluster)
+    files = cluster.server(behind).blob_files
+    cluster.restart(behind)
+    cluster.wait(lambda: any(name.endswith(".blob") for name in files.names()), 5 * SECOND_US, "a blob is fetched")
+    cluster.crash(behind, power_cut=False)
+    assert all(reply.ok for reply in cluster.get(leader, *(delete(b"%d" % number) for number in range(5))))
+    cluster.run_for(10 * SECOND_US)
+    for _ in range(8):
+        cluster.change(leader, write(b"small", cluster.rng.randbytes(60_000)))
+    cluster.restart(behind)
+    cluster.wait_until_equal()
+    cluster.wait(lambda: not files.names(), SECOND_US, "the fetched blobs are removed")

@@ -1,0 +1,31 @@
+"""A leader whose flushes take ten seconds, while the disks of the others work."""
+
+from __future__ import annotations
+
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.requests import write
+from tests.stage5_evidence.simulation.scenarios.seeds import scenario
+
+
+def another_server_leads_within_seconds(cluster: Cluster) -> None:
+    hanging = cluster.wait_for_leader()
+    other = cluster.rng.choice(cluster.others(hanging))
+    disk = cluster.server(hanging).disk
+    disk.flush_us_min = disk.flush_us_max = 10 * SECOND_US
+    cluster.ask(hanging, write(b"file"))
+    cluster.wait_for_leader(among=cluster.others(hanging), within_us=3 * SECOND_US)
+    for _ in range(20):
+        cluster.change(other, within_us=SECOND_US)
+    disk.flush_us_min, disk.flush_us_max = 100, 1_000
+    left_us = max(cluster.server(hanging).calls_done_us - cluster.loop.now_us, 0)  # A call can make several flushes.
+    cluster.wait_until_equal(within_us=left_us + 5 * SECOND_US)
+
+
+@scenario(Settings(servers=5, request_timeout_us=60 * SECOND_US))
+def test_another_server_leads_while_the_whole_server_waits(cluster: Cluster) -> None:
+    another_server_leads_within_seconds(cluster)
+
+
+@scenario(Settings(servers=5, request_timeout_us=60 * SECOND_US, in_place_bytes_max=0))
+def test_another_server_leads_though_heartbeats_would_go_on(cluster: Cluster) -> None:
+    another_server_leads_within_seconds(cluster)

@@ -1,0 +1,128 @@
+"""The simulator's model and the product's store agree on results, versions, expiry, attributes and dates."""
+
+from io import BytesIO
+
+import attrs
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.lab.simulation.checks.requests import needs_upgrade
+from fileserver.model import commands as c
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
+from fileserver.model.files import File, with_flags
+from fileserver.model.users import Author
+from fileserver.store.store import Store
+from tests.stage5_evidence.simulation.batches import SECOND_US, encode
+
+NAMES = st.sampled_from([b"a", b"aa", b"b", b"ba"])
+UPLOADS = st.integers(1, 2)
+CONTENTS = st.binary(max_size=6).filter(lambda content: not content.strip(b"+- ").isdigit()) | st.just(b"7")
+EXPTIMES = st.sampled_from([0, 0, 1, 2, 3])
+VERSIONS = st.integers(0, 9)
+ANY_VERSIONS = VERSIONS | st.just(ANY_VERSION)
+LIMITS = st.sampled_from([3, 100])
+WRITES = st.builds(c.Write, NAMES, CONTENTS, EXPTIMES)
+WITH_CONTENT = st.one_of(
+    WRITES,
+    st.builds(c.Cas, NAMES, CONTENTS, VERSIONS, EXPTIMES),
+    st.builds(c.Append, NAMES, CONTENTS, LIMITS, EXPTIMES | st.just(KEEP_EXPTIME)),
+)
+CHANGES = WITH_CONTENT | st.builds(c.Delete, NAMES, ANY_VERSIONS) | st.builds(c.Touch, NAMES, EXPTIMES)
+FOLDER_CHANGES = st.one_of(
+    *(st.builds(kind, NAMES, NAMES) for kind in (c.Copy, c.Rename, c.RenameAll)),
+    st.builds(c.Copy, NAMES, NAMES, st.just((("mode", "644"),)), st.just(False)),
+    st.builds(c.RenameAll, NAMES, NAMES, st.just(False)),
+    st.builds(c.DeleteAll, NAMES),
+    st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just((("checksum-md5", "0"), ("mode", "755"), ("mtime", "1")))),
+)
+OTHERS = st.one_of(
+    st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just(with_flags(5))),
+    st.builds(c.Extend, NAMES, CONTENTS, ANY_VERSIONS, LIMITS, st.just(6), st.just(8)),
+    st.builds(c.Prepend, NAMES, CONTENTS, ANY_VERSIONS, LIMITS, st.just(3)),
+    st.builds(c.Increment, NAMES, st.sampled_from([b"+1", b"-9"])),
+    st.builds(c.Fetch, NAMES, EXPTIMES, ANY_VERSIONS, st.just(2)),
+    st.builds(c.StagePiece, UPLOADS, st.sampled_from([b"x", b"yz"])),
+    st.builds(c.DropStaging, UPLOADS),
+    st.builds(c.SetQuota, st.sampled_from([b"", b"a"]), st.integers(0, 8), st.integers(0, 2)),
+)
+ONCE = st.none() | st.builds(RequestId, st.sampled_from([b"x", b"y"]), st.integers(1, 3))
+AUTHORS = st.none() | st.just(Author(b"anna"))
+TRANSACTIONS = st.lists(CHANGES | FOLDER_CHANGES | st.builds(c.Check, NAMES, VERSIONS), max_size=3).map(tuple)
+PROPOSALS = st.one_of(
+    st.builds(Proposal, st.tuples(CHANGES | FOLDER_CHANGES), ONCE, author=AUTHORS),
+    st.builds(Proposal, st.tuples(OTHERS)),
+    st.builds(Proposal, TRANSACTIONS, ONCE, is_transaction=st.just(True)),
+    st.builds(
+        Proposal,
+        WITH_CONTENT.map(lambda command: (attrs.evolve(command, content=b""),)),
+        staged=st.builds(Staged, UPLOADS, st.tuples(st.integers(1, 3))),
+    ),
+)
+
+
+@attrs.frozen
+class Step:
+    """An entry: a batch, no more than time, or the end of a session."""
+
+    session: int
+    ahead_us: int
+    commands: list[Proposal] | None
+
+
+BATCHES = st.builds(Step, st.integers(1, 2), st.integers(-SECOND_US, 2 * SECOND_US), st.lists(PROPOSALS, max_size=4))
+STEPS = st.lists(BATCHES | st.builds(Step, st.integers(1, 2), st.integers(0, SECOND_US), st.none()), max_size=25)
+
+
+@settings(max_examples=300)
+@given(STEPS, st.booleans(), st.sampled_from([1, 2]))
+def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bool, cluster_version: int) -> None:
+    model, store = FilesModel(), Store()
+    store.upgrade(cluster_version)
+    clock_us = 10 * SECOND_US
+    for index, step in enumerate(steps, 1):
+        clock_us += step.ahead_us
+        if step.commands is None and ends_sessions:
+            model.end_session(step.session)
+            store.end_session(step.session)
+        elif step.commands is None:
+            model.advance(index, clock_us)
+            store.advance(clock_us)
+        else:
+            allowed = [each for each in step.commands if cluster_version > 1 or not needs_upgrade(each.commands)]
+            payload = encode(*allowed, cluster_version=cluster_version, date_us=index)
+            results = store.apply(clock_us, step.session, BytesIO(payload))
+            expected = [each.version if isinstance(each, File) else each for each in results]
+            assert [each.outcome for each in model.apply(index, clock_us, step.session, payload)] == expected
+        assert_same(model, store)
+
+
+def assert_same(model: FilesModel, store: Store) -> None:
+    assert model.version == store.version
+    present = model.present()
+    assert len(present) == store.files
+    for name, state in present.items():
+        record = store.lookup(name)
+        assert record is not None
+        assert (record.version, record.deadline_us) == (state.version, state.deadline_us)
+        assert (record.content, record.attributes) == (state.content, with_flags(state.flags, state.attributes))
+        assert record.modified_us == state.modified_us
+
+
+def test_the_past_of_a_file_is_kept_by_index() -> None:
+    model = FilesModel()
+    model.apply(3, SECOND_US, 1, encode(Write(b"a", b"one", 2)))
+    model.apply(5, SECOND_US, 1, encode(Write(b"a", b"two", 1), Write(b"a", b"three", 2)))
+    model.advance(8, 3 * SECOND_US)
+    states = [(model.state_at(b"a", index).version, model.state_at(b"a", index).content) for index in range(2, 10)]
+    assert states == [
+        (0, b""),
+        (1, b"one"),
+        (1, b"one"),
+        (3, b"three"),  # what lasts for a part of an entry only is nothing that anybody could see
+        (3, b"three"),
+        (3, b"three"),
+        (0, b""),
+        (0, b""),
+    ]
+    assert model.state_at(b"b", 5).version == 0
