@@ -88,6 +88,7 @@ class Compactor:
         if layout is None or (start := self._due_window(name, layout)) is None:
             return True
         reshaped[name] = None  # After all others, so that no file holds up the rest.
+        purges = self._service.store.purges.count
         if (content := await self._load(layout.slice(start, start + WINDOW_BYTES))) is None:
             return False
         upload = _Upload(self._signal())
@@ -96,7 +97,16 @@ class Compactor:
         await upload.done.wait()
         if upload.bug is not None:
             raise upload.bug
+        if self._service.store.purges.count != purges:
+            self._rewrite_again(name, start)
         return upload.has_succeeded
+
+    def _rewrite_again(self, name: Name, start: int) -> None:
+        """Mark a window whose new blob may have bytes that were overwritten and purged after they were read."""
+        store = self._service.store
+        if (layout := store.table.layouts.get(name)) is not None and start < layout.size:
+            blobs = {extent.blob.id for extent in extents_of(layout.slice(start, start + WINDOW_BYTES))}
+            store.sealer.table.purged.update(blobs & layout.partly_used.keys())
 
     def _due_window(self, name: Name, layout: Layout) -> int | None:
         store = self._service.store

@@ -79,6 +79,7 @@ from fileserver.store.formats.snapshot_chunks import (
     RUN,
     SPANS,
     STAGING,
+    TO_REWRITE,
     USERS,
     WRITES,
     BadSnapshot,
@@ -139,6 +140,8 @@ class StoreSnapshot:
         self._kept = KeptSnapshot(state)
         self._dates = state.first_date_us, state.date_us, *state.dates.numbers()
         self._purges = state.purges.count, *sorted(state.purges.erased.items())
+        self._purged_blobs = state.sealer.table.purged.copy()
+        self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
         self._writer = PieceWriter(state.cluster_version)
         self._chunks = self._all_chunks()
@@ -156,8 +159,12 @@ class StoreSnapshot:
         self._chunks = iter(())
         self._view.close()
         self._kept.close()
+        self._layouts.clear()
 
     def _all_chunks(self) -> Iterator[bytes]:
+        # Which other blobs are still alive differs between servers.
+        to_rewrite = sorted({it for layout in self._layouts for it in self._purged_blobs & layout.partly_used.keys()})
+        self._layouts.clear()
         yield cbor2.dumps(self._header)
         if any(self._dates):
             yield cbor2.dumps((DATE, *self._dates))
@@ -186,12 +193,17 @@ class StoreSnapshot:
             current_versions.update([it.version for _, it in files if not (has_runs and type(it.content) is tuple)])
         yield from self._kept.chunks(self._writer)
         yield from history_chunks(self._history, current_versions, self._writer)
+        yield from self._purge_chunks(to_rewrite)
+        yield cbor2.dumps((END,))
+
+    def _purge_chunks(self, to_rewrite: list[BlobId]) -> Iterator[bytes]:
         purged = iter(self._history.purged.items())
         while pairs := [*islice(purged, CLIENTS_PER_CHUNK)]:
             yield cbor2.dumps((PURGED, *pairs))
         if self._purges[0]:
             yield cbor2.dumps((ERASED, *self._purges))
-        yield cbor2.dumps((END,))
+        for start in range(0, len(to_rewrite), CLIENTS_PER_CHUNK):
+            yield cbor2.dumps((TO_REWRITE, *to_rewrite[start : start + CLIENTS_PER_CHUNK]))
 
 
 def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:
@@ -439,6 +451,10 @@ class StoreRestore:
         require_numbers(count, *chain(*pairs))
         self._state.purges.count, self._state.purges.erased = count, dict(pairs)
 
+    def _read_to_rewrite(self, fields: list[Any]) -> None:
+        require_numbers(*chain(*fields))
+        self._state.sealer.table.purged.update(map(BlobId._make, fields))
+
     def _read_history(self, fields: list[Any]) -> None:
         if self._history_totals is not None:
             raise BadSnapshot("the history begins twice")
@@ -523,6 +539,7 @@ class StoreRestore:
         ROWS: _read_rows,
         PURGED: _read_purged,
         ERASED: _read_erased,
+        TO_REWRITE: _read_to_rewrite,
         HISTORY: _read_history,
         RUN: _read_run,
         CURRENT_RUNS: _read_current_runs,

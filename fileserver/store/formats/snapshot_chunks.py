@@ -34,6 +34,7 @@ Theory of operation
     ``CLAIMS``      for each claim of these leases an array of identity, lease, name, encoded spans, and whether it is
                     an orphan and wanted
     ``ERASED``      the number of purges, and pairs of a server and how many it has erased; since cluster version 4
+    ``TO_REWRITE``  the ids of blobs that have purged bytes between those of a file; since cluster version 4
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
@@ -91,6 +92,7 @@ PURGED: Final = 28
 LEASES: Final = 40
 CLAIMS: Final = 41
 ERASED: Final = 71
+TO_REWRITE: Final = 72
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

@@ -85,6 +85,28 @@ async def test_a_purge_frees_the_blob_that_has_overwritten_bytes(server: Subject
     assert await server.pieces_after_look() == 1
 
 
+async def test_a_server_that_loads_a_snapshot_finishes_a_purge(server: Subject) -> None:
+    former_leader = Subject()
+    former_leader.patch(1)
+    former_leader.backend.apply(Purge(b"db"))
+    restore = server.store.begin_restore()
+    for chunk in former_leader.store.snapshot():
+        restore.feed(chunk)
+    restore.finish()
+    assert await server.pieces_after_look() == 1
+
+
+async def test_a_compaction_that_a_purge_overtakes_is_repeated(server: Subject) -> None:
+    server.patch(100)
+    server.may_look.set()
+    await wait_all_tasks_blocked()
+    server.backend.apply(Patch(b"db", 0, bytes(PAGE), MIB), Purge(b"db"))
+    server.complete_all()  # The new blob has the purged page.
+    await wait_all_tasks_blocked()
+    assert await server.pieces_after_look() == 1
+    assert bytes_of(server.store.lookup(b"db").content) == bytes(PAGE) + CONTENT[PAGE:]
+
+
 async def test_full_disks_only_delay_it(server: Subject) -> None:
     server.patch(100)
     server.backend.refused = NotApplied(Reason.DISK_FULL)
