@@ -33,6 +33,7 @@ PARTS = {
     "stage4": "tests/stage4_cluster",
     "browser": "tests/stage4_cluster/browser",
     "project": "tests/project",
+    "lab": "tests/project/lab",
     "stage5": "tests/stage5_evidence",
     "stage6": "tests/stage6_speed",
     "simulation": "tests/stage5_evidence/simulation",
@@ -151,7 +152,7 @@ def test_paths(*more: str) -> list[str]:
     # Tests that wait come first, and short ones that compute come last, so that no processor is idle at the end.
     waiting = [PARTS[part] for part in ("project", "stage4", "stage6")]
     computing = [PARTS[part] for part in ("stage3", "stage2", "stage1")]
-    return [*waiting, *more, *computing, *ignored((*ALONE, INSTALLATION))]
+    return [*waiting, *more, *computing, *ignored((*ALONE, INSTALLATION, PARTS["lab"]))]
 
 
 def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
@@ -171,7 +172,7 @@ def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
 
 def evidence_steps(workers: int, pytest_options: list[str]) -> list[Step]:
     """Return the steps of ``bin/test evidence``."""
-    files = (INSTALLATION, "tests/stage5_evidence/simulation/test_planted_bugs.py", PARTS["stage5"])
+    files = (INSTALLATION, "tests/stage5_evidence/simulation/test_planted_bugs.py", PARTS["stage5"], PARTS["lab"])
     simulation = ["fileserver.cli", "simulate", "--seeds", str(SEEDS), "--jobs", str(workers)]
     return [
         Step("pytest: evidence", pytest(workers, *files, *ignored(ALONE), *pytest_options), is_thorough=True),

@@ -30,7 +30,7 @@ def test_the_runner_leaves_out_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
     everything = {*files_of(Path("tests"))}
     assert files_run_by("all") == files_run_by("thorough") | files_run_by("evidence") == everything
-    evidence = (*ALONE, INSTALLATION, PARTS["stage5"], PARTS["simulation"])
+    evidence = (*ALONE, INSTALLATION, PARTS["stage5"], PARTS["lab"])
     assert everything - files_run_by("thorough") == {file for each in evidence for file in files_of(Path(each))}
     assert files_run_by() - files_run_by("thorough") == {file for each in SAMPLES for file in files_of(Path(each))}
     assert files_run_by() > files_run_by("thorough")

@@ -160,7 +160,7 @@ def test_a_users_tests_have_correct_types_and_pass(lowest: Path, tmp_path: Path)
     "tests",
     [
         [f"tests/stage1_fileserver/store/test_{name}.py" for name in ("compression", "released_formats", "store_view")],
-        ["tests/project/cli/test_programs.py", "-k", "written"],
+        ["tests/stage1_fileserver/cli/test_programs.py", "-k", "written"],
     ],
     ids=["the store", "the programs"],
 )

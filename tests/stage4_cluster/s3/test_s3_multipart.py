@@ -15,7 +15,7 @@ from boto3.s3.transfer import TransferConfig
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage4_cluster.s3.test_s3_api import Bucket, error_of, raw, s3_client
+from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
 
 FILE_BYTES_MAX = 12 << 20
 LARGE = random.Random(1).randbytes(5 << 20)

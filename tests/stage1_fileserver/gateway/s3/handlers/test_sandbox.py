@@ -7,8 +7,8 @@ import pytest
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.host.responses import SANDBOX
-from tests.stage4_cluster.s3.test_s3_api import raw, s3_client
-from tests.stage4_cluster.s3.test_s3_public import BUCKET_READS, OBJECT_READS
+from tests.stage1_fileserver.gateway.s3.handlers.test_api import raw, s3_client
+from tests.stage1_fileserver.gateway.s3.handlers.test_public import BUCKET_READS, OBJECT_READS
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import pytest
 
 from fileserver.cli.common import AddressList
 from fileserver.client import Address, name_of
-from tests.project.cli.test_fs_folders import client, fill, lines, objects  # noqa: F401 - `client` is a fixture
+from tests.stage1_fileserver.cli.test_fs_folders import client, fill, lines, objects  # noqa: F401 - `client` is a fixture
 from tests.support.programs import on_terminal, one_line
 from tests.support.programs import typed as at_keyboard
 

@@ -23,8 +23,8 @@ from fileserver.lab.linearizability.history import (
     Write,
 )
 from fileserver.lab.linearizability.search import Verdict
-from tests.stage5_evidence.brute_force import is_linearizable
-from tests.stage5_evidence.file_histories import Shape, changed_history, valid_history
+from tests.project.lab.linearizability.brute_force import is_linearizable
+from tests.project.lab.linearizability.file_histories import Shape, changed_history, valid_history
 
 S3_KINDS = (PutObject, PutObject, DeleteObject, GetObject)
 ALL_KINDS = (*S3_KINDS, Write, Cas, Delete, Append, Touch, Read, Stat)

@@ -18,7 +18,18 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.testing import Cluster, cluster
-from tests.project.cli.syncing import FILE_BYTES_MAX, changes, client, command_for, fs, modes, paths, running, s3, write  # noqa: F401 - fixtures
+from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
+    FILE_BYTES_MAX,
+    changes,
+    client,
+    command_for,
+    fs,
+    modes,
+    paths,
+    running,
+    s3,
+    write,
+)
 from tests.support.processes import Process
 from tests.support.programs import Run, awaited, invoke, typed
 from tests.support.trees import contents, described, make_files, make_real_tree

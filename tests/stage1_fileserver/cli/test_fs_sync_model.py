@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 
 from fileserver.client import Client
 from fileserver.testing import Cluster
-from tests.project.cli.syncing import client, exfat, running, s3  # noqa: F401 - fixtures
+from tests.stage1_fileserver.cli.syncing import client, exfat, running, s3  # noqa: F401 - fixtures
 from tests.support.effort import examples, first
 from tests.support.programs import invoke
 

@@ -35,7 +35,7 @@ from fileserver.lab.linearizability.history import (
 )
 from fileserver.lab.linearizability.report import describe
 from fileserver.lab.linearizability.search import Verdict
-from tests.stage5_evidence.brute_force import is_linearizable
+from tests.project.lab.linearizability.brute_force import is_linearizable
 
 SECOND_US = 1_000_000
 A, B, C = Write(b"a"), Write(b"b"), Write(b"c")

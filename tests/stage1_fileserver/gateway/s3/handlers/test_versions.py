@@ -12,7 +12,7 @@ from botocore.exceptions import ClientError
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage4_cluster.s3.test_s3_api import Bucket, error_of, raw, s3_client
+from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
 
 BUCKETS = (f"versions-{number}" for number in itertools.count())
 MISSING_ID = "v00000000ffffffff"

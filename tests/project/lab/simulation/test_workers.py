@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.processes import Process
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 PROGRAM = """
 import os, signal, sys, time
 from fileserver.lab.workers import workers

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.cli.syncing import changes, client, fs, paths, running  # noqa: F401 - fixtures
+from tests.stage1_fileserver.cli.syncing import changes, client, fs, paths, running  # noqa: F401 - fixtures
 from tests.support.programs import program
 from tests.support.trees import contents, make_files
 

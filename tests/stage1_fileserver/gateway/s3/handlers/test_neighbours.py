@@ -7,8 +7,8 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage4_cluster.s3.test_s3_api import error_of, s3_client
-from tests.stage4_cluster.s3.test_s3_versions import BUCKETS, Versioned, wait_until
+from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, s3_client
+from tests.stage1_fileserver.gateway.s3.handlers.test_versions import BUCKETS, Versioned, wait_until
 
 RULE = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}}
 

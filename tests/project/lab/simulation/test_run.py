@@ -19,7 +19,7 @@ from fileserver.lab.simulation.trace import Trace
 from statemachine.invariants import InvariantViolation
 
 SECOND_US = 1_000_000
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 TRIAL = Trial(
     seed=11,
     duration_us=10 * SECOND_US,

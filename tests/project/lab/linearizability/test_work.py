@@ -11,7 +11,7 @@ import pytest
 
 from fileserver.lab.linearizability.checker import check
 from fileserver.lab.linearizability.history import Delete, Operation, Read, Write, Written, found
-from tests.stage5_evidence.file_histories import Shape, valid_history
+from tests.project.lab.linearizability.file_histories import Shape, valid_history
 
 LONG = Shape(operations=5_000, clients=10, unknown=0.02)
 

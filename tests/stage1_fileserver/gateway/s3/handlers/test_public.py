@@ -11,7 +11,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage4_cluster.s3.test_s3_api import Bucket, error_of, raw, s3_client
+from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
 from tests.support.policies import ARN, getting, listing, policy, statement
 
 BUCKETS = (f"public-{number}" for number in itertools.count())

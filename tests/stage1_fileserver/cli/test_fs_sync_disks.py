@@ -13,7 +13,7 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.testing import Cluster
-from tests.project.cli.syncing import (  # noqa: F401 - fixtures
+from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
     changes,
     client,
     command_for,

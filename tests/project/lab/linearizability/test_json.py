@@ -10,7 +10,7 @@ import pytest
 
 from fileserver.lab.linearizability.history import Operation, Read, Refused, Write, Written
 from fileserver.lab.linearizability.history_json import dump_operation
-from tests.stage5_evidence.file_histories import Shape, valid_history
+from tests.project.lab.linearizability.file_histories import Shape, valid_history
 from tests.support.history_files import BadHistory, load_history
 
 

@@ -19,7 +19,7 @@ from botocore.credentials import Credentials
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage4_cluster.s3.test_s3_api import error_of, raw, s3_client
+from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, raw, s3_client
 
 MIB = 1 << 20
 
