@@ -17,7 +17,7 @@ from fileserver.model.names import path_of, path_ranges
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import CURRENT, KEPT, MARKER, Row
 
-_SPANS_AT_ONCE: Final = 100
+_LEAVES_AT_ONCE: Final = 100
 """Searching this many takes about 2 ms."""
 _NAMES_AT_ONCE: Final = 40
 _SEARCHED_NAMES_MAX: Final = 5000
@@ -165,8 +165,8 @@ class Past:
         Return None if more than ``names_max`` names have had a change since.
         """
         names: dict[Name, None] = {}
-        for span in self._state.kept.index.spans(prefix):
-            names |= dict.fromkeys(span.names_changed_after(at))
+        for leaf in self._state.kept.index.leaves_with(prefix):
+            names |= dict.fromkeys(leaf.names_changed_after(at))
             if len(names) > names_max:
                 return None
         pairs = ((name, self._known_file(name, at)) for name in names)
@@ -175,9 +175,9 @@ class Past:
     def changes_up_to(self, prefixes: Iterable[Name], limit: int, *, is_date: bool) -> Iterator[Instant]:
         """Search in steps for the last change under these prefixes up to a version or a date."""
         index = self._state.kept.index.copy()
-        spans = (span for prefix in prefixes for span in index.spans(prefix))
-        while some := [*islice(spans, _SPANS_AT_ONCE)]:
-            yield max(span.last_change(limit, is_date=is_date) for span in some)
+        leaves = (leaf for prefix in prefixes for leaf in index.leaves_with(prefix))
+        while some := [*islice(leaves, _LEAVES_AT_ONCE)]:
+            yield max(leaf.last_change(limit, is_date=is_date) for leaf in some)
 
     def version(self, name: Name, version: int) -> File | None:
         """Return a current or kept version."""

@@ -643,8 +643,8 @@ def test_a_checkpoint_has_the_kept_versions(store):
 
 @pytest.mark.parametrize("seed", range(6))
 def test_the_past_is_exact_or_unknown(seed, monkeypatch):
-    monkeypatch.setattr("fileserver.store.tables.kept.row_index.BUCKET_ROWS_MAX", 6)
-    monkeypatch.setattr("fileserver.store.tables.kept.row_index.BUCKET_ROWS_MIN", 2)
+    monkeypatch.setattr("fileserver.store.tables.kept.row_index.LEAF_ROWS_MAX", 6)
+    monkeypatch.setattr("fileserver.store.tables.kept.row_index.LEAF_ROWS_MIN", 2)
     chance, store, is_gentle = random.Random(seed), new_store(History(3000, 1)), seed < 2
     names = [b"s/a", b"s/a%20b", b"s/a%", b"s/a!", b"s/d/a", b"s/d/b", b"t"]
     run(store, keep(), quota(b"s/a%", 1 << 30))

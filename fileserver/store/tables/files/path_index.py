@@ -2,12 +2,12 @@
 
 Theory of operation
     A `SortedKeyList` would keep the path next to each name with an escape, which doubles its memory, and it can't be
-    loaded in steps. This index keeps only names, in buckets, and computes the few paths that a binary search looks at.
+    loaded in steps. This index keeps only names, in leaves, and computes the few paths that a binary search looks at.
 
-    Until a name has a ``%``, both orders are the same, so there are no buckets and the sorted names are used instead.
+    Until a name has a ``%``, both orders are the same, so there are no leaves and the sorted names are used instead.
 
 Invariants
-    The paths in bucket ``n`` are from ``_bounds[n - 1]`` to ``_bounds[n]``. Only a sole bucket can be empty.
+    The paths in leaf ``n`` are from ``_bounds[n - 1]`` to ``_bounds[n]``. Only a sole leaf can be empty.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from sortedcontainers import SortedList
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 
-BUCKET_NAMES_MAX: Final = 1024
+LEAF_NAMES_MAX: Final = 1024
 _PERCENT: Final = ord("%")
 
 
@@ -33,76 +33,76 @@ class PathIndex:
 
     _names: SortedList
     """The same names in their own order. The owner adds a name there after it has added it here."""
-    _buckets: list[list[Name]] = attrs.field(factory=list, init=False)
+    _leaves: list[list[Name]] = attrs.field(factory=list, init=False)
     _bounds: list[bytes] = attrs.field(factory=list, init=False)
     _has_escapes: list[bool] = attrs.field(factory=list, init=False)
-    """For each bucket; if not, its names are their own paths, and searching it is faster."""
+    """For each leaf; if not, its names are their own paths, and searching it is faster."""
 
     def add(self, name: Name) -> None:
         """Add a new name."""
-        if not self._buckets:
+        if not self._leaves:
             if _PERCENT not in name:
                 return
-            self._make_buckets()
+            self._make_leaves()
         path = path_of(name)
         number, place = self._locate(path)
-        bucket = self._buckets[number]
-        bucket.insert(place, name)
+        leaf = self._leaves[number]
+        leaf.insert(place, name)
         if path != name:
             self._has_escapes[number] = True
-        if len(bucket) > BUCKET_NAMES_MAX:
+        if len(leaf) > LEAF_NAMES_MAX:
             self._split(number)
 
     def load(self, names: Iterable[Name]) -> None:
         """Add one or more new names, which is fast if few others lie between them. Call `finish_loading` at the end."""
-        if not self._buckets:
-            self._make_buckets()
+        if not self._leaves:
+            self._make_leaves()
         self._add_sorted(sorted(names, key=path_of))
 
     def finish_loading(self) -> None:
-        """Drop the buckets if they aren't needed."""
+        """Drop the leaves if they aren't needed."""
         if not any(self._has_escapes):
-            self._buckets, self._bounds, self._has_escapes = [], [], []
+            self._leaves, self._bounds, self._has_escapes = [], [], []
 
     def remove(self, name: Name) -> None:
         """Remove a name, which must be there."""
-        if not self._buckets:
+        if not self._leaves:
             return
         number, place = self._locate(path_of(name))
-        while self._buckets[number][place : place + 1] != [name]:
-            number, place = (number, place + 1) if place < len(self._buckets[number]) else (number + 1, 0)
-        del self._buckets[number][place]
-        if self._bounds and not self._buckets[number]:
-            del self._buckets[number], self._has_escapes[number], self._bounds[max(number - 1, 0)]
+        while self._leaves[number][place : place + 1] != [name]:
+            number, place = (number, place + 1) if place < len(self._leaves[number]) else (number + 1, 0)
+        del self._leaves[number][place]
+        if self._bounds and not self._leaves[number]:
+            del self._leaves[number], self._has_escapes[number], self._bounds[max(number - 1, 0)]
 
     def between(self, start: bytes, end: bytes) -> Iterator[Name]:
         """Return the names with paths from ``start`` to before ``end``. The index must not change meanwhile."""
-        if not self._buckets:
+        if not self._leaves:
             return iter(self._names.irange(start, end, inclusive=(True, False)))
         return chain.from_iterable(self._slices(start, end))
 
-    def _make_buckets(self) -> None:
+    def _make_leaves(self) -> None:
         names = iter(self._names)
-        self._buckets = [*iter(lambda: [*islice(names, BUCKET_NAMES_MAX)], [])] or [[]]
-        self._bounds = [bucket[-1] for bucket in self._buckets[:-1]]
-        self._has_escapes = [False] * len(self._buckets)
+        self._leaves = [*iter(lambda: [*islice(names, LEAF_NAMES_MAX)], [])] or [[]]
+        self._bounds = [leaf[-1] for leaf in self._leaves[:-1]]
+        self._has_escapes = [False] * len(self._leaves)
 
     def _slices(self, start: bytes, end: bytes) -> Iterator[Iterator[Name]]:
         first, place = self._locate(start)
         for number in range(first, bisect_left(self._bounds, end) + 1):
-            bucket = self._buckets[number]
-            stop = len(bucket) if bucket and path_of(bucket[-1]) < end else self._place(number, end)
-            yield map(bucket.__getitem__, range(place, stop))
+            leaf = self._leaves[number]
+            stop = len(leaf) if leaf and path_of(leaf[-1]) < end else self._place(number, end)
+            yield map(leaf.__getitem__, range(place, stop))
             place = 0
 
     def _locate(self, path: bytes) -> tuple[int, int]:
-        """Return the bucket and the place in it before which all paths are lower."""
+        """Return the leaf and the place in it before which all paths are lower."""
         number = bisect_left(self._bounds, path)
         return number, self._place(number, path)
 
     def _place(self, number: int, path: bytes) -> int:
-        bucket = self._buckets[number]
-        return bisect_left(bucket, path, key=path_of) if self._has_escapes[number] else bisect_left(bucket, path)
+        leaf = self._leaves[number]
+        return bisect_left(leaf, path, key=path_of) if self._has_escapes[number] else bisect_left(leaf, path)
 
     def _add_sorted(self, names: list[Name]) -> None:
         number, place = self._locate(path_of(names[0]))
@@ -110,16 +110,16 @@ class PathIndex:
             self._add_sorted(names[: len(names) // 2])
             self._add_sorted(names[len(names) // 2 :])
             return
-        self._buckets[number][place:place] = names
+        self._leaves[number][place:place] = names
         self._has_escapes[number] |= _PERCENT in b"".join(names)
         self._split(number)
 
     def _split(self, number: int) -> None:
-        """Halve a bucket until no part is too large."""
-        bucket = self._buckets[number]
-        if len(bucket) > BUCKET_NAMES_MAX:
-            halves = bucket[: len(bucket) // 2], bucket[len(bucket) // 2 :]
-            self._buckets[number : number + 1] = halves
+        """Halve a leaf until no part is too large."""
+        leaf = self._leaves[number]
+        if len(leaf) > LEAF_NAMES_MAX:
+            halves = leaf[: len(leaf) // 2], leaf[len(leaf) // 2 :]
+            self._leaves[number : number + 1] = halves
             self._has_escapes[number : number + 1] = [_PERCENT in b"".join(half) for half in halves]
             self._bounds.insert(number, path_of(halves[0][-1]))
             self._split(number + 1)

@@ -1,13 +1,13 @@
 """Rows in order of path and id, in about 115 bytes each.
 
 Theory of operation
-    The rows are in *buckets* of columns, with their numbers packed into one byte string. So a row has no objects of its
+    The rows are in *leaves* of columns, with their numbers packed into one byte string. So a row has no objects of its
     own, the garbage collector has nothing to visit, and sums and searches take no line of Python per row.
 
-    Buckets are immutable: a change replaces one. So a copy of a million rows, which snapshots, dumps and listings read
+    Leaves are immutable: a change replaces one. So a copy of a million rows, which snapshots, dumps and listings read
     while the store changes, is a copy of twenty thousand references.
 
-    How the rows are divided into buckets differs between servers, and must not affect any result.
+    How the rows are divided into leaves differs between servers, and must not affect any result.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from fileserver.model.keeping.kept import Instant
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
 from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row, as_row
 
-BUCKET_ROWS_MAX: Final = 96
-BUCKET_ROWS_MIN: Final = 24
+LEAF_ROWS_MAX: Final = 96
+LEAF_ROWS_MIN: Final = 24
 _MERGED_ROWS_MIN: Final = 5
 _NUMBER_FIELDS: Final = Row._fields[NUMBERS]
 _PACKED: Final = Struct(f"={len(_NUMBER_FIELDS)}q")
@@ -50,8 +50,8 @@ def _selector(mask: int) -> bytes:
     return bytes(bool(flags & mask) for flags in range(256))
 
 
-class Span(NamedTuple):
-    """Consecutive rows. A bucket is one, and so is any part of it."""
+class Leaf(NamedTuple):
+    """Consecutive rows. Queries also make a leaf from a part of another."""
 
     names: tuple[Name, ...] = ()
     flags: bytes = b""
@@ -68,8 +68,8 @@ class Span(NamedTuple):
     """If so, no name has an escape. Then the names are their own paths, and searching them is faster."""
 
     @classmethod
-    def of(cls, names: tuple[Name, ...], flags: bytes, numbers: bytes, *others: Any) -> Span:
-        """Return a span with these columns."""
+    def of(cls, names: tuple[Name, ...], flags: bytes, numbers: bytes, *others: Any) -> Leaf:
+        """Return a leaf with these columns."""
         view = memoryview(numbers).cast("q")
         totals = sum(view[_COLUMNS["charged_bytes"]]), max((0, *view[_COLUMNS["since"]], *view[_COLUMNS["until"]]))
         kept, is_plain = flags.translate(_selector(KEPT)).count(1), _PERCENT not in b"".join(names)
@@ -107,15 +107,15 @@ class Span(NamedTuple):
             return iter(self.names[:1])
         return compress(self.names, map(version.__lt__, map(max, self.column("since"), self.column("until"))))
 
-    def part(self, start: int, end: int) -> Span:
+    def part(self, start: int, end: int) -> Leaf:
         """Return some of the rows."""
         if end - start == len(self.names):
             return self
         some, numbers = slice(start, end), self.numbers[start * _PACKED.size : end * _PACKED.size]
-        return Span.of(self.names[some], self.flags[some], numbers, *(column[some] for column in self[3:6]))
+        return Leaf.of(self.names[some], self.flags[some], numbers, *(column[some] for column in self[3:6]))
 
-    def spliced(self, start: int, end: int, rows: Sequence[Row]) -> Span:
-        """Return the span with other rows in the place of some. Every change under a rule comes here."""
+    def spliced(self, start: int, end: int, rows: Sequence[Row]) -> Leaf:
+        """Return the leaf with other rows in the place of some. Every change under a rule comes here."""
         names, flags, numbers, contents, attributes, clients, kept, charged_bytes, newest, is_plain = self
         for old in map(self.row, range(start, end)):
             kept -= old.flags & KEPT != 0
@@ -135,32 +135,32 @@ class Span(NamedTuple):
             attributes[:start] + new[-2] + attributes[end:],
             clients[:start] + new[-1] + clients[end:],
         )
-        return tuple.__new__(Span, (*columns, kept, charged_bytes, newest, is_plain))
+        return tuple.__new__(Leaf, (*columns, kept, charged_bytes, newest, is_plain))
 
-    def merged(self, rows: Iterable[Row]) -> Span:
-        """Return the span with two or more other rows, which replace those with their names and ids."""
+    def merged(self, rows: Iterable[Row]) -> Leaf:
+        """Return the leaf with two or more other rows, which replace those with their names and ids."""
         new_names, flags, *numbers, contents, attributes, clients = zip(*rows, strict=True)
         names, ids = self.names + new_names, (*self.column("id"), *numbers[0])
         places = dict(zip(zip(map(path_of, names), names, ids, strict=True), range(len(names)), strict=True))
         pick = itemgetter(*map(places.__getitem__, sorted(places)))
         packed = (*unpack(f"{_PACKED.size}s" * len(self.names), self.numbers), *map(_PACKED.pack, *numbers))
         others = self.contents + contents, self.attributes + attributes, self.clients + clients
-        return Span.of(pick(names), bytes(pick(self.flags + bytes(flags))), b"".join(pick(packed)), *map(pick, others))
+        return Leaf.of(pick(names), bytes(pick(self.flags + bytes(flags))), b"".join(pick(packed)), *map(pick, others))
 
 
 class RowIndex:
     """A sorted set of rows. It must not change while one of its iterators is in use; iterate over a `copy` then."""
 
-    __slots__ = ("_bounds", "_buckets")
+    __slots__ = ("_bounds", "_leaves")
 
     def __init__(self) -> None:
-        self._buckets = [Span()]  # Only a sole bucket can be empty.
-        self._bounds: list[_Key] = []  # The first key of each bucket but the first.
+        self._leaves = [Leaf()]  # Only a sole leaf can be empty.
+        self._bounds: list[_Key] = []  # The first key of each leaf but the first.
 
     def copy(self) -> RowIndex:
         """Return a copy that later changes don't affect."""
         copy = RowIndex()
-        copy._buckets, copy._bounds = self._buckets.copy(), self._bounds.copy()
+        copy._leaves, copy._bounds = self._leaves.copy(), self._bounds.copy()
         return copy
 
     # Changes
@@ -169,8 +169,8 @@ class RowIndex:
         """Add rows that no other lies between. The first replaces a row with its name and id, which is returned."""
         first = rows[0]
         number, place = self._locate((*_order(first.name), first.id))
-        bucket = self._buckets[number]
-        found = bucket.row(place) if bucket.names[place : place + 1] == (first.name,) else None
+        leaf = self._leaves[number]
+        found = leaf.row(place) if leaf.names[place : place + 1] == (first.name,) else None
         old = found if found is not None and found.id == first.id else None
         self._splice(number, place, place + (old is not None), rows)
         return old
@@ -184,7 +184,7 @@ class RowIndex:
             own = [each[-1] for each in keyed[start:]]
             del keyed[start:]
             if len(own) >= _MERGED_ROWS_MIN:
-                self._replace(number, self._buckets[number].merged(own))
+                self._replace(number, self._leaves[number].merged(own))
                 continue
             for row in own:
                 self.put(row)
@@ -195,27 +195,27 @@ class RowIndex:
         self._splice(number, place, place + 1, ())
 
     def _splice(self, number: int, start: int, end: int, rows: Sequence[Row]) -> None:
-        bucket = self._buckets[number].spliced(start, end, rows)
-        if start and BUCKET_ROWS_MIN <= len(bucket.names) <= BUCKET_ROWS_MAX:
-            self._buckets[number] = bucket
+        leaf = self._leaves[number].spliced(start, end, rows)
+        if start and LEAF_ROWS_MIN <= len(leaf.names) <= LEAF_ROWS_MAX:
+            self._leaves[number] = leaf
         else:
-            self._replace(number, bucket)
+            self._replace(number, leaf)
 
-    def _replace(self, number: int, bucket: Span) -> None:
-        """Replace a bucket, and keep the sizes within their limits."""
-        buckets, end = self._buckets, number + 1
-        if len(bucket.names) < BUCKET_ROWS_MIN and len(buckets) > 1:
-            if end == len(buckets):
+    def _replace(self, number: int, leaf: Leaf) -> None:
+        """Replace a leaf, and keep the sizes within their limits."""
+        leaves, end = self._leaves, number + 1
+        if len(leaf.names) < LEAF_ROWS_MIN and len(leaves) > 1:
+            if end == len(leaves):
                 number -= 1
-                left, right = buckets[number], bucket
+                left, right = leaves[number], leaf
             else:
-                left, right = bucket, buckets[end]
+                left, right = leaf, leaves[end]
                 end += 1
-            bucket = Span.of(*(ours + theirs for ours, theirs in zip(left[:6], right, strict=False)))  # type: ignore[operator]
-        size = len(bucket.names)
-        count = -(size // -BUCKET_ROWS_MAX) or 1
-        parts = [bucket.part(size * each // count, size * (each + 1) // count) for each in range(count)]
-        buckets[number:end] = parts
+            leaf = Leaf.of(*(ours + theirs for ours, theirs in zip(left[:6], right, strict=False)))  # type: ignore[operator]
+        size = len(leaf.names)
+        count = -(size // -LEAF_ROWS_MAX) or 1
+        parts = [leaf.part(size * each // count, size * (each + 1) // count) for each in range(count)]
+        leaves[number:end] = parts
         bounds = [(*_order(each.names[0]), each.column("id")[0]) for each in parts[not number :]]
         self._bounds[max(number - 1, 0) : end - 1] = bounds
 
@@ -231,11 +231,11 @@ class RowIndex:
     def next_of(self, name: Name, first: int = 0, mask: int = ANY_ROW) -> Row | None:
         """Return the first of `rows_of`, if any."""
         low, start = self._locate((path_of(name), name, first))
-        for number in range(low, len(self._buckets)):
-            bucket = self._buckets[number]
-            if (place := bucket.flags.translate(_selector(mask)).find(1, start)) >= 0:
-                return bucket.row(place) if bucket.names[place] == name else None
-            if start < len(bucket.names) and bucket.names[-1] != name:
+        for number in range(low, len(self._leaves)):
+            leaf = self._leaves[number]
+            if (place := leaf.flags.translate(_selector(mask)).find(1, start)) >= 0:
+                return leaf.row(place) if leaf.names[place] == name else None
+            if start < len(leaf.names) and leaf.names[-1] != name:
                 break
             start = 0
         return None
@@ -245,9 +245,9 @@ class RowIndex:
         number, place = self._locate((path_of(name), name, last + 1))
         if number and not place:
             number -= 1
-            place = len(self._buckets[number].names)
-        bucket = self._buckets[number]
-        return bucket.row(place - 1) if place and bucket.names[place - 1] == name else None
+            place = len(self._leaves[number].names)
+        leaf = self._leaves[number]
+        return leaf.row(place - 1) if place and leaf.names[place - 1] == name else None
 
     def row_of(self, name: Name, file: File) -> Row:
         """Return the row of a current file, or the one that it would have if its rule were older."""
@@ -266,19 +266,19 @@ class RowIndex:
         """Count a name's kept versions from an id on."""
         path = path_of(name)
         low, start = self._locate((path, name, first))
-        if (bucket := self._buckets[low]).is_plain and path == name and bucket.names[-1:] > (name,):
-            return bucket.flags[start : bisect_right(bucket.names, name, start)].translate(_selector(KEPT)).count(1)
+        if (leaf := self._leaves[low]).is_plain and path == name and leaf.names[-1:] > (name,):
+            return leaf.flags[start : bisect_right(leaf.names, name, start)].translate(_selector(KEPT)).count(1)
         high, end = self._locate((path, name, VERSION_MAX))
-        before, within = bucket.flags[:start], self._buckets[high].flags[:end]
-        whole = sum([bucket.kept for bucket in self._buckets[low:high]])
+        before, within = leaf.flags[:start], self._leaves[high].flags[:end]
+        whole = sum([leaf.kept for leaf in self._leaves[low:high]])
         return whole + within.translate(_selector(KEPT)).count(1) - before.translate(_selector(KEPT)).count(1)
 
     def last_flags(self, name: Name, count: int) -> bytes:
         """Return the flags of a name's last rows, oldest first."""
         order = _order(name)
         (low, start), (high, end) = self._locate((*order, 0)), self._locate((*order, VERSION_MAX))
-        first = max(low, high - count // BUCKET_ROWS_MIN - 1)
-        flags = b"".join([bucket.flags for bucket in self._buckets[first:high]]) + self._buckets[high].flags[:end]
+        first = max(low, high - count // LEAF_ROWS_MIN - 1)
+        flags = b"".join([leaf.flags for leaf in self._leaves[first:high]]) + self._leaves[high].flags[:end]
         return flags[start if first == low else 0 :][-count:]
 
     # The rows of many names
@@ -289,55 +289,55 @@ class RowIndex:
 
     def rows_with(self, prefix: Name, mask: int = ANY_ROW) -> Iterator[Row]:
         """Yield the rows whose names begin with a prefix, and that have any of the flags in ``mask``."""
-        for span in self.spans(prefix):
-            yield from map(span.row, compress(range(len(span.names)), span.flags.translate(_selector(mask))))
+        for leaf in self.leaves_with(prefix):
+            yield from map(leaf.row, compress(range(len(leaf.names)), leaf.flags.translate(_selector(mask))))
 
-    def spans(self, prefix: Name) -> Iterator[Span]:
-        """Yield all rows whose names begin with a prefix, in spans that aren't empty."""
+    def leaves_with(self, prefix: Name) -> Iterator[Leaf]:
+        """Yield all rows whose names begin with a prefix, in leaves that aren't empty."""
         is_exact = stem_of(prefix) == prefix
         for low, high in path_ranges(prefix):
-            for bucket, start, end in self._between((low, b"", 0), (high, b"", 0)):
+            for leaf, start, end in self._between((low, b"", 0), (high, b"", 0)):
                 if is_exact:
-                    yield bucket.part(start, end)
+                    yield leaf.part(start, end)
                     continue
-                for matches, group in groupby(bucket.names[start:end], lambda name: name.startswith(prefix)):
+                for matches, group in groupby(leaf.names[start:end], lambda name: name.startswith(prefix)):
                     first, start = start, start + len([*group])
                     if matches:
-                        yield bucket.part(first, start)
+                        yield leaf.part(first, start)
 
     def names_between(self, start: bytes, end: bytes) -> Iterator[Name]:
         """Yield each name once whose path is from ``start`` to before ``end``."""
         key: _Key = start, b"", 0
         while found := next(self._between(key, (end, b"", 0)), None):
-            bucket, first, stop = found
-            yield from dict.fromkeys(bucket.names[first:stop])
-            key = *_order(bucket.names[stop - 1]), VERSION_MAX
+            leaf, first, stop = found
+            yield from dict.fromkeys(leaf.names[first:stop])
+            key = *_order(leaf.names[stop - 1]), VERSION_MAX
 
     def _rows(self, start: _Key, end: _Key, mask: int, reverse: bool) -> Iterator[Row]:
-        for bucket, first, stop in self._between(start, end, reverse):
-            if 1 in (selected := bucket.flags[first:stop].translate(_selector(mask))):
+        for leaf, first, stop in self._between(start, end, reverse):
+            if 1 in (selected := leaf.flags[first:stop].translate(_selector(mask))):
                 places = [*compress(range(first, stop), selected)]
-                yield from map(bucket.row, reversed(places) if reverse else places)
+                yield from map(leaf.row, reversed(places) if reverse else places)
 
-    def _between(self, start: _Key, end: _Key, reverse: bool = False) -> Iterator[tuple[Span, int, int]]:
-        """Yield each bucket that has rows from ``start`` to before ``end``, with their range."""
+    def _between(self, start: _Key, end: _Key, reverse: bool = False) -> Iterator[tuple[Leaf, int, int]]:
+        """Yield each leaf that has rows from ``start`` to before ``end``, with their range."""
         (low, first), (high, stop) = self._locate(start), self._locate(end)
         for number in range(high, low - 1, -1) if reverse else range(low, high + 1):
-            bucket = self._buckets[number]
-            bounds = first if number == low else 0, stop if number == high else len(bucket.names)
+            leaf = self._leaves[number]
+            bounds = first if number == low else 0, stop if number == high else len(leaf.names)
             if bounds[0] < bounds[1]:
-                yield bucket, *bounds
+                yield leaf, *bounds
 
     def _locate(self, key: _Key) -> tuple[int, int]:
-        """Return the bucket and the place in it before which all keys are lower."""
+        """Return the leaf and the place in it before which all keys are lower."""
         number = bisect_right(self._bounds, key)
-        bucket, (path, name, row_id) = self._buckets[number], key
-        names = bucket.names
-        is_plain = bucket.is_plain and name == path
+        leaf, (path, name, row_id) = self._leaves[number], key
+        names = leaf.names
+        is_plain = leaf.is_plain and name == path
         if is_plain and row_id >= VERSION_MAX:
             return number, bisect_right(names, name)
         place = bisect_left(names, name) if is_plain else bisect_left(names, (path, name), key=_order)
         if row_id and place < len(names) and names[place] == name:
             end = bisect_right(names, name, place) if is_plain else place + names.count(name)
-            place = bisect_left(bucket.column("id"), row_id, place, end)
+            place = bisect_left(leaf.column("id"), row_id, place, end)
         return number, place

@@ -135,13 +135,13 @@ class VersionTable:
         """Return the number of kept versions with a prefix, and the bytes that they are charged."""
         if not prefix or not self.versions:
             return self.versions, self.charged_bytes
-        spans = [*self.index.spans(prefix)]
-        return sum([span.kept for span in spans]), sum([span.charged_bytes for span in spans])
+        leaves = [*self.index.leaves_with(prefix)]
+        return sum([leaf.kept for leaf in leaves]), sum([leaf.charged_bytes for leaf in leaves])
 
     def charges(self, prefix: Name) -> tuple[int, int]:
         """Return the files and the bytes that the rows with a prefix count for quotas."""
-        spans = [*self.index.spans(prefix)]
-        return sum([span.count_with(KEPT | BARE) for span in spans]), sum([span.charged_bytes for span in spans])
+        leaves = [*self.index.leaves_with(prefix)]
+        return sum([leaf.count_with(KEPT | BARE) for leaf in leaves]), sum([leaf.charged_bytes for leaf in leaves])
 
     # Changes of files
 
