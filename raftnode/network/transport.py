@@ -366,7 +366,7 @@ class Transport:
 
     async def _welcome(self, link: Link) -> None:
         """Complete the handshake on an accepted connection, and begin to receive on it."""
-        is_kept = False
+        stays_open = False
         subject = f"refused a connection from {link.remote}"
         try:
             with self._strangers.occupy() as slot, trio.fail_after(self.limits.hello_timeout_us / 1e6):
@@ -382,7 +382,7 @@ class Transport:
                 self._warnings.pop(subject, None)
                 peer = self._peers.get(theirs.server_id) or self._add_peer(theirs.server_id)
                 self._receive_on(link, peer, theirs)
-                is_kept = True
+                stays_open = True
             else:
                 self._warn(subject, refusal)
                 if supersedes(theirs, self.identity):
@@ -394,7 +394,7 @@ class Transport:
         except OSError:
             pass  # Closed before the handshake, as by a port scan or a health check.
         finally:
-            if not is_kept:
+            if not stays_open:
                 link.close()
 
     def _receive_on(self, link: Link, peer: Peer, hello: Hello) -> None:

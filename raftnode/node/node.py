@@ -26,7 +26,7 @@ from raftnode.cluster_clock import MISSED_US_MIN, ClusterClock
 from raftnode.cluster_id import new_nonce
 from raftnode.disk_tasks.disk_space import DiskSpace
 from raftnode.disk_tasks.entry_reader import EntryReader
-from raftnode.disk_tasks.kept_clock import keep_clock, latest_time_us
+from raftnode.disk_tasks.saved_clock import keep_clock, latest_time_us
 from raftnode.disk_tasks.saver import Saver
 from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, load_at_start
 from raftnode.histogram import Histogram

@@ -26,7 +26,7 @@ from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
-from raftnode.disk_tasks.kept_clock import kept_time_us
+from raftnode.disk_tasks.saved_clock import saved_time_us
 from raftnode.sessions.replica import Replica
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
@@ -73,7 +73,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         writer.commit()
         storage.reset_to(index, term)
         last_term = recovered.runs[-1].term if recovered.runs else snapshot_term
-        storage.save_clock(max(kept_time_us(recovered, last_term), replica.clock_us), term)
+        storage.save_clock(max(saved_time_us(recovered, last_term), replica.clock_us), term)
     finally:
         storage.close()
     return NewCluster(store.files, store.version, replica.cluster_id, Members(members, index))

@@ -161,11 +161,11 @@ class Conversation(Generic[RequestT]):
         elif not self.input.collect(received_bytes):
             self.end_with(MEMORY_FULL)
 
-    def _open_staging(self, proposal: Proposal, *, is_kept: bool = False) -> Staging:
+    def _open_staging(self, proposal: Proposal, *, is_reusable: bool = False) -> Staging:
         """Begin the staging for a proposal. It is admitted now, so that overload can't refuse it after gigabytes."""
         service = self._service
         self.input.staging = staging = service.stagings.open(
-            self, is_transaction=proposal.is_transaction, is_kept=is_kept
+            self, is_transaction=proposal.is_transaction, is_reusable=is_reusable
         )
         if error := self._refusal(proposal):
             staging.give_up(error)
@@ -173,7 +173,7 @@ class Conversation(Generic[RequestT]):
 
     def _propose_staging(self, staging: Staging, proposal: Proposal) -> None:
         """Execute the proposal that the staging was opened for, as a group of its own."""
-        self.input.staging, self._in_flight = staging if staging.is_kept else None, 1
+        self.input.staging, self._in_flight = staging if staging.is_reusable else None, 1
         staging.propose(proposal)
 
     def note_back_pressure(self) -> None:

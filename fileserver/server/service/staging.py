@@ -77,11 +77,11 @@ class Stagings:
     """The unfinished ones, in the order in which they began."""
     numbers: count[int] = attrs.field(factory=lambda: count(1), init=False)
 
-    def open(self, caller: Caller, *, is_transaction: bool = False, is_kept: bool = False) -> Staging:
-        """Begin a staging. If it ``is_kept``, several proposals can use it in turn, which needs `has_blobs`."""
+    def open(self, caller: Caller, *, is_transaction: bool = False, is_reusable: bool = False) -> Staging:
+        """Begin a staging. If it ``is_reusable``, several proposals can use it in turn, which needs `has_blobs`."""
         is_beside_log = self.backend.store.cluster_version >= BLOBS_BESIDE_LOG_SINCE
         pieces = PiecePipeline(next(self.numbers), self.memory, is_beside_log=is_beside_log)
-        staging = Staging(self, caller, pieces, is_transaction, is_kept)
+        staging = Staging(self, caller, pieces, is_transaction, is_reusable)
         self.unfinished[staging] = None
         return staging
 
@@ -137,7 +137,7 @@ class Staging:
     _caller: Caller
     _pieces: PiecePipeline
     _is_transaction: bool
-    is_kept: bool
+    is_reusable: bool
     """Whether it outlasts a proposal, until `close`."""
     is_full: bool = attrs.field(default=False, init=False)
     """Whether the client has to wait before it adds more. Its `note_back_pressure` is called when this changes."""
@@ -208,7 +208,7 @@ class Staging:
         """Drop the staging. A proposal that is waiting for its result is still executed."""
         if self._proposal is None:
             self._end()
-        self.is_kept = False
+        self.is_reusable = False
 
     def give_up(self, error: Error) -> None:
         """Drop the staging, and make this error the outcome of its proposal."""
@@ -316,7 +316,7 @@ class Staging:
         if self._pieces.is_discarded:  # The store denies it, or finds that this staging doesn't exist.
             return [attrs.evolve(proposal, staged=Staged(next(self._stagings.numbers), (0,) * len(proposal.commands)))]
         sizes = tuple(self._pieces.queue.sizes)
-        if self.is_kept:
+        if self.is_reusable:
             copy = CopyStaging(self._pieces.number, next(self._stagings.numbers))
             return [Proposal((copy,)), attrs.evolve(proposal, staged=Staged(copy.target, sizes))]
         return [attrs.evolve(proposal, staged=Staged(self._pieces.number, sizes))]
@@ -342,7 +342,7 @@ class Staging:
             staged = proposals[-1].staged
             if staged is not None and staged.number == self._pieces.number:
                 self._pieces.are_in_store = False
-            if not self.is_kept:
+            if not self.is_reusable:
                 self._end()
             if (proposal := self._take_proposal()) is not None:
                 self._caller.applied((proposal,), (results[-1],))

@@ -98,8 +98,8 @@ def encode_result(result: Result) -> Any:
         case int():
             return result
         case File(version, deadline_us, size, content, attributes, _):
-            is_kept = size <= CONTENT_BYTES_MAX and type(content) is bytes and len(content) == size
-            return (version, deadline_us, size, content if is_kept else None), flags_of(attributes)
+            has_content = size <= CONTENT_BYTES_MAX and type(content) is bytes and len(content) == size
+            return (version, deadline_us, size, content if has_content else None), flags_of(attributes)
         case Aborted(error, position):
             return *encode_result(error), position
         case WrongVersion(current):

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftnode.cluster_clock import DRIFT_US, MISSED_US_MIN, ClusterClock
-from raftnode.disk_tasks.kept_clock import latest_time_us
+from raftnode.disk_tasks.saved_clock import latest_time_us
 from raftnode.sessions.entries import encode_tick
 from raftnode.sessions.replica import Replica
 from raftnode.storage.storage import Recovered

@@ -55,7 +55,7 @@ _HEADER_BYTES_MAX: Final = 6144
 """For user metadata and content headers together. The rest of a file's attributes is for checksums and parts."""
 _TAGGED_BYTES_MAX: Final = ATTRIBUTES_BYTES_MAX - 512
 """For these and the tags together, which leaves room for the ETag and a checksum."""
-_is_kept: Final = re.compile(rf"{_USER}|(?:{'|'.join(CONTENT_HEADERS)})\Z").match
+_is_stored: Final = re.compile(rf"{_USER}|(?:{'|'.join(CONTENT_HEADERS)})\Z").match
 _is_token: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
 _is_etag: Final = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?").fullmatch
 _is_checksum: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}(-[0-9]{1,5})?").fullmatch
@@ -66,7 +66,7 @@ _has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes for the content headers, user metadata and tags of a request. Raises S3Error."""
     attributes, user_bytes, size_bytes = {}, 0, 0
-    for name in filter(_is_kept, headers):
+    for name in filter(_is_stored, headers):
         key, value = name, headers[name]
         if name not in CONTENT_HEADERS:
             key = _user_attribute(name)

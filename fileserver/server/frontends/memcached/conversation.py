@@ -86,7 +86,7 @@ class MemcachedConversation(Conversation[Call]):
             if not call.has_steps:
                 return discard
             proposal = Proposal((Write(name_in(proposal.commands[0]), b""),))  # A later step may store it anyway.
-        staging = self._open_staging(proposal, is_kept=call.has_steps)
+        staging = self._open_staging(proposal, is_reusable=call.has_steps)
         staging.add_commands(proposal.commands, size)
         return staging.add
 

@@ -19,7 +19,7 @@ SAVE_US = 1_000_000
 """How often the clock is saved."""
 
 
-def kept_time_us(recovered: Recovered, last_term: int) -> int:
+def saved_time_us(recovered: Recovered, last_term: int) -> int:
     """Return the saved reading; 0 if it dates from another term than the last one of the log.
 
     Earlier versions didn't save the term with the clock; it is assumed to fit the log then.
@@ -31,7 +31,7 @@ def latest_time_us(recovered: Recovered, log: Log, replica: Replica) -> int:
     """Return the latest cluster time that a starting server knows of, from its clock file, log or state."""
     in_memory = log.entries(log.memory_base + 1, log.last_index)
     last_stamp_us = next(filter(None, map(entries.stamp_of, reversed(in_memory))), 0)
-    return max(kept_time_us(recovered, log.last_term), last_stamp_us, replica.clock_us)
+    return max(saved_time_us(recovered, log.last_term), last_stamp_us, replica.clock_us)
 
 
 async def keep_clock(clock: ClusterClock, raft: Raft, storage: Storage, runtime: Runtime) -> None:
