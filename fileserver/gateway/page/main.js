@@ -5,7 +5,7 @@ import { ChangesView } from "./changes/view.js";
 import { Cluster } from "./connection/cluster.js";
 import { History } from "./connection/history.js";
 import { Servers } from "./connection/servers.js";
-import { Session } from "./connection/session.js";
+import { Login } from "./connection/login.js";
 import { shownPath } from "./files/paths.js";
 import { Files } from "./files/requests.js";
 import { Uploads } from "./files/uploads.js";
@@ -20,8 +20,8 @@ import { handleShortcuts } from "./shortcuts.js";
 const VIEWS = { overview: OverviewView, files: FilesView, file: FilesView, past: PastView, changes: ChangesView };
 
 const settings = new Settings();
-const session = new Session(settings);
-const servers = new Servers(session);
+const login = new Login(settings);
+const servers = new Servers(login);
 const cluster = new Cluster(servers);
 const history = new History(servers);
 const files = new Files(servers, settings);
@@ -29,7 +29,7 @@ const kept = new Kept(servers, files);
 const uploads = new Uploads(servers, cluster, files);
 
 /** What every view gets. */
-const page = { settings, session, servers, cluster, history, files, kept, uploads };
+const page = { settings, login, servers, cluster, history, files, kept, uploads };
 
 let shown = null;
 
@@ -52,4 +52,4 @@ addEventListener("hashchange", route);
 route();
 cluster.start();
 history.start();
-session.greet(servers).catch(() => {}); // The name is only shown.
+login.greet(servers).catch(() => {}); // The name is only shown.

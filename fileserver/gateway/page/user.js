@@ -4,8 +4,8 @@ import { ask } from "./parts/dialogs.js";
 import { element } from "./parts/elements.js";
 import { whyInvalidName } from "./parts/settings.js";
 
-export async function askForName({ settings, session, servers }) {
-  const user = await session.user(servers);
+export async function askForName({ settings, login, servers }) {
+  const user = await login.user(servers);
   if (user.name !== null) {
     const pressed = await ask({
       title: "You are signed in",
@@ -14,8 +14,8 @@ export async function askForName({ settings, session, servers }) {
         user.canSignOut ? { name: "sign-out", text: "Sign out" } : { name: "sign-in", text: "Sign in as another user" },
       ],
     });
-    if (pressed === "sign-out") await session.signOut(servers);
-    else if (pressed) await session.signIn(servers, { again: true });
+    if (pressed === "sign-out") await login.signOut(servers);
+    else if (pressed) await login.signIn(servers, { again: true });
     return;
   }
   const field = element("input", {
@@ -38,6 +38,6 @@ export async function askForName({ settings, session, servers }) {
     ],
     check: () => whyInvalidName(field.value.trim()),
   });
-  if (pressed === "sign-in") await session.signIn(servers, { again: true });
+  if (pressed === "sign-in") await login.signIn(servers, { again: true });
   else if (pressed) settings.clientName = field.value.trim();
 }

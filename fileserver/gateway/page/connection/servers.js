@@ -33,12 +33,12 @@ export class Servers extends EventTarget {
   /** Aborted when the current server is given up, so that requests to a frozen one go on elsewhere. */
   #givenUp = new AbortController();
   #search = null;
-  #session;
+  #login;
 
-  /** @param {Session} session signs the user in when a server asks for it */
-  constructor(session) {
+  /** @param {Login} login signs the user in when a server asks for it */
+  constructor(login) {
     super();
-    this.#session = session;
+    this.#login = login;
   }
 
   /** The id of the server that the page talks to; null until `learn` was called. */
@@ -55,7 +55,7 @@ export class Servers extends EventTarget {
   headers(base, method = "GET") {
     return {
       // Cookies aren't sent to another host. The page's own server may be behind a proxy that needs this header itself.
-      ...(base.origin !== location.origin && this.#session.authorization),
+      ...(base.origin !== location.origin && this.#login.authorization),
       // Behind a proxy that replaces Host, only this tells the server that a change comes from its own page.
       ...(!["GET", "HEAD"].includes(method) && { "X-Requested-With": "quintet" }),
     };
@@ -63,7 +63,7 @@ export class Servers extends EventTarget {
 
   /** Ask the user to sign in; return whether they have. */
   signIn() {
-    return this.#session.signIn(this);
+    return this.#login.signIn(this);
   }
 
   /**
@@ -94,7 +94,7 @@ export class Servers extends EventTarget {
    */
   async request(path, { as = "text", accept = [], signal = null, ...options } = {}) {
     for (let tries = 1; ; tries += 1) {
-      const { authorization } = this.#session;
+      const { authorization } = this.#login;
       const response = await this.onAnyServer(async (base, givenUp) => {
         const either = signal ? AbortSignal.any([givenUp, signal]) : givenUp;
         // Chromium would join the parts of a file that it has stored with those of the next version.
@@ -106,7 +106,7 @@ export class Servers extends EventTarget {
       }, signal);
       if (response.ok || accept.includes(response.status)) return response;
       // A wrong token is answered late, so the user may have signed in meanwhile.
-      const hasSignedIn = authorization !== this.#session.authorization;
+      const hasSignedIn = authorization !== this.#login.authorization;
       if (response.status === 401 && (hasSignedIn || (await this.signIn()))) continue;
       // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the condition takes care of.
       if (![502, 503, 504].includes(response.status) || tries === BUSY_TRIES) {

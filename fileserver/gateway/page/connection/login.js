@@ -7,7 +7,7 @@
 import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 
-export class Session {
+export class Login {
   /** The header that signs the user in without the cookie; empty until the form has been used. */
   authorization = {};
   #settings;
