@@ -19,7 +19,6 @@ from fileserver.client.core.failures import (
     NotAServerError,
     OutOfSpaceError,
 )
-from fileserver.client.core.identities import Identities
 from fileserver.client.core.messages import (
     ERRORS,
     Reply,
@@ -30,6 +29,7 @@ from fileserver.client.core.messages import (
     needs_memory,
     successful,
 )
+from fileserver.client.core.request_ids import RequestIds
 from fileserver.client.core.stream import Stream
 from fileserver.client.errors import (
     BadRequestError,
@@ -81,7 +81,7 @@ class Connection:
         self.now: Final = driver.now
         self._driver: Final = driver
         self._process_id: Final = driver.process_id()
-        self._identities: Final = Identities(driver)
+        self._request_ids: Final = RequestIds(driver)
         self._author = b""
         self._last_reply_at = self._checked_at = -math.inf
 
@@ -155,7 +155,7 @@ class Connection:
                 sent.append((call, self.encode(call, len(sent), pieces)))
             except BadRequestError as error:
                 call.error = error
-                self._identities.forget(len(sent))
+                self._request_ids.forget(len(sent))
         try:
             await self.stream.send(pieces, silence_seconds, self.has_leader)
         except NoReplyError as error:
@@ -193,7 +193,7 @@ class Connection:
             pieces += encode(request)
             return 1
         if call.needs_identity and request.once is None:
-            request.once = self._identities.next(position)
+            request.once = self._request_ids.next(position)
         replies = 2 + len(request.commands) if request.is_transaction else 1
         if streamed_bytes is not None:
             encoded = [encode_line(request, streamed_bytes)]

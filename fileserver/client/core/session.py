@@ -1,7 +1,7 @@
 """Sends each request to one server after the other, until one of them replies.
 
 A request that gets no reply is sent to another server, changes included: the cluster recognises them
-(:mod:`~fileserver.client.core.identities`).
+(:mod:`~fileserver.client.core.request_ids`).
 
 While requests are in progress, their connection belongs to them alone. If they are interrupted, for example by ^C, the
 connection is closed, so a later request can't receive their replies.

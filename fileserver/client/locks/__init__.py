@@ -1,5 +1,5 @@
 """Locks and elections, built from ordinary requests.
 
 ``lock`` and ``async_lock`` have what users see. A ``contender`` waits in a ``queue``, and a ``holding`` renews the
-``lease``; like the core, these await only a session and its driver. ``election`` tells who leads.
+``lock_file``; like the core, these await only a session and its driver. ``election`` tells who leads.
 """

@@ -28,7 +28,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.locks.election import read_lock
 from fileserver.client.locks.holding import Holding
-from fileserver.client.locks.lease import Lease
+from fileserver.client.locks.lock_file import LockFile
 from fileserver.client.locks.queue import Place
 from fileserver.client.watches.watch import Watcher
 from fileserver.model.commands import Delete, Proposal
@@ -131,7 +131,7 @@ class Contender:
             ClientError: the cluster can't be reached at first, or refuses the lock.
         """
         try:
-            lease = await self._try_at_once() or await self._wait()
+            lock_file = await self._try_at_once() or await self._wait()
         finally:
             self._until = -math.inf
             self._lookout.close()
@@ -139,7 +139,7 @@ class Contender:
                 await self._place.leave()
             finally:
                 self._leave_line()
-        return None if lease is None else Holding(self._session, lease)
+        return None if lock_file is None else Holding(self._session, lock_file)
 
     def stop(self) -> None:
         """Let `acquire` leave the queue and return, as soon as the request in flight has its reply."""
@@ -147,24 +147,24 @@ class Contender:
         self._woken.set()
         self._lookout.close()
 
-    async def _try_at_once(self) -> Lease | None:
+    async def _try_at_once(self) -> LockFile | None:
         """Acquire the lock if nobody holds it or waits for it. Otherwise join the queue, if there is time to wait."""
         line = self._line(is_queued=True)
         is_wanted = any(each == line for each, _ in self._waiters.copy().values()) or await self._place.predecessor()
-        if not is_wanted and (lease := await self._take()):
-            return lease
+        if not is_wanted and (lock_file := await self._take()):
+            return lock_file
         if self._now() < self._until and not self._is_stopped:
             await self._join()
         return None
 
-    async def _wait(self) -> Lease | None:
+    async def _wait(self) -> LockFile | None:
         while not self._is_stopped:
             try:
                 if self._now() >= self._until:
                     await self._is_held()
                     break
-                if lease := await self._advance():
-                    return lease
+                if lock_file := await self._advance():
+                    return lock_file
             except (NotAppliedError, OutcomeUnknownError):  # A waiter outlasts an outage.
                 if self._now() >= self._until:
                     break
@@ -173,7 +173,7 @@ class Contender:
             return None
         raise LockHeldError(f"{self._terms.name.decode()} is locked by {self._holder}")
 
-    async def _advance(self) -> Lease | None:
+    async def _advance(self) -> LockFile | None:
         """Acquire the lock if it is this contender's turn. Otherwise wait until that may have changed."""
         if self._now() >= self._place.renew_at:
             await self._place.renew()
@@ -191,21 +191,21 @@ class Contender:
             return await self._take()
         return None
 
-    async def _take(self) -> Lease | None:
+    async def _take(self) -> LockFile | None:
         """Acquire the lock if nobody has it, and leave the queue at the same instant."""
         if self._is_stopped:
             return None
         name, content, seconds, _ = self._terms
         process = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
-        lease = Lease(name, seconds, process if content is None else content)
-        request = lease.request(self._now())
+        lock_file = LockFile(name, seconds, process if content is None else content)
+        request = lock_file.request(self._now())
         if self._place.version:  # The result is the last version, so the lock has to come last.
             request = Proposal((Delete(self._place.entry), *request.commands), is_transaction=True)
         try:
-            lease.granted(expect(int, await self._call(request)))
+            lock_file.granted(expect(int, await self._call(request)))
             self._place.forget()
-            if not lease.seconds_until_renewal(self._now()):  # The reply was slow, so little of the lease may be left.
-                lease.granted(expect(int, await self._call(lease.request(self._now()))))
+            if not lock_file.seconds_until_renewal(self._now()):  # A slow reply leaves little of the lease.
+                lock_file.granted(expect(int, await self._call(lock_file.request(self._now()))))
         except VersionError:
             return None
         except NoSuchFileError:
@@ -218,7 +218,7 @@ class Contender:
                 raise
             await self._pause(_POLL_SECONDS)
             return None
-        return lease if lease.seconds_left(self._now()) else None
+        return lock_file if lock_file.seconds_left(self._now()) else None
 
     async def _may_pass(self, refusal: BadRequestError) -> bool:
         """Return whether the lock may have been refused only because other contenders have used up a quota."""

@@ -1,4 +1,4 @@
-"""Renews and releases a lock that has been acquired. :mod:`~fileserver.client.locks.lease` has the rules."""
+"""Renews and releases a lock that has been acquired. :mod:`~fileserver.client.locks.lock_file` has the rules."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.locks.lease import Lease
+from fileserver.client.locks.lock_file import LockFile
 from fileserver.model.commands import Proposal
 
 _ATTEMPTS: Final = 3
@@ -26,8 +26,8 @@ _RETRY_SECONDS: Final = 0.1
 class Holding:
     """An acquired lock. Run `keep` in the background; at the end, `stop` it, wait for it, and `release`."""
 
-    def __init__(self, session: Session, lease: Lease) -> None:
-        self.lease: Final = lease
+    def __init__(self, session: Session, lock_file: LockFile) -> None:
+        self.lock_file: Final = lock_file
         self.driver: Final = session.driver
         self._session: Final = session
         self._now: Final = session.driver.lease_time
@@ -37,28 +37,28 @@ class Holding:
     @property
     def seconds_left(self) -> float:
         """For how long the lock is held even if it can't be renewed; 0 if it was lost or released."""
-        return self.lease.seconds_left(self._now())
+        return self.lock_file.seconds_left(self._now())
 
     def check(self) -> None:
         """Raise LockLostError unless the lock is held."""
         if not self.seconds_left:
-            raise LockLostError(f"the lock {self.lease.name.decode()} was lost: {self._why_lost}")
+            raise LockLostError(f"the lock {self.lock_file.name.decode()} was lost: {self._why_lost}")
 
     async def keep(self, on_attempt: Callable[[], None] = lambda: None) -> None:
         """Renew the lock until it is lost or `stop` is called. ``on_attempt`` is called after each attempt."""
-        lease = self.lease
-        while not await self._is_stopped.wait(max(lease.seconds_until_renewal(self._now()), _RETRY_SECONDS)):
+        lock_file = self.lock_file
+        while not await self._is_stopped.wait(max(lock_file.seconds_until_renewal(self._now()), _RETRY_SECONDS)):
             if not self.seconds_left:
                 return
             try:
-                result = expect(int, await self._send(lease.request(self._now())))
+                result = expect(int, await self._send(lock_file.request(self._now())))
             except (NoSuchFileError, VersionError) as error:
                 self.lose(str(error))
             except ClientError as error:
                 self._why_lost = f"it couldn't be renewed in time: {error}"
             else:
                 if self.seconds_left:  # A lock that was reported as lost stays lost.
-                    lease.granted(result)
+                    lock_file.granted(result)
             on_attempt()
 
     def stop(self) -> None:
@@ -68,14 +68,14 @@ class Holding:
     def lose(self, why: str | None = None) -> None:
         """Regard the lock as lost from now on."""
         self._why_lost = why or self._why_lost
-        self.lease.end()
+        self.lock_file.end()
 
     async def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""
         self.check()
         self._why_lost = "it has been released"
         try:
-            await self._send(self.lease.end())
+            await self._send(self.lock_file.end())
         except (NoSuchFileError, VersionError) as error:
             self.lose(str(error))
             self.check()
@@ -83,4 +83,4 @@ class Holding:
             pass  # The lock will expire.
 
     async def _send(self, request: Proposal) -> Reply:
-        return await self._session.call_urgently(request, self.lease.seconds / _ATTEMPTS)
+        return await self._session.call_urgently(request, self.lock_file.seconds / _ATTEMPTS)

@@ -22,7 +22,7 @@ class BaseHeldLock:
     """What the holder of a lock can find out without waiting, for both clients."""
 
     def __init__(self, holding: Holding) -> None:
-        self.version = holding.lease.version
+        self.version = holding.lock_file.version
         """A fencing token: higher than that of everybody who has held the lock before."""
         self._holding = holding
 
@@ -49,7 +49,7 @@ class HeldLock(BaseHeldLock):
         super().__init__(holding)
         self._process_id = os.getpid()
         self._is_released = False
-        self._renewals = holding.driver.spawn(holding.keep, f"lock {holding.lease.name.decode()}")
+        self._renewals = holding.driver.spawn(holding.keep, f"lock {holding.lock_file.name.decode()}")
 
     def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""

@@ -13,7 +13,7 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.retries import Retries
 from fileserver.client.locks.contender import Contender
 from fileserver.client.locks.holding import Holding
-from fileserver.client.locks.lease import Lease
+from fileserver.client.locks.lock_file import LockFile
 from fileserver.client.locks.queue import Place
 from fileserver.client.watches.feed import Feed
 from fileserver.client.watches.subscription import Subscription
@@ -67,7 +67,7 @@ class LeaseCountedFromReply(BuggyServer):
 
         async def late(holding: Holding, request: Proposal) -> int:
             result = await send(holding, request)
-            holding.lease.request(holding._now())
+            holding.lock_file.request(holding._now())
             return result
 
         return patch.object(Holding, "_send", late)
@@ -81,16 +81,16 @@ class RenewalWithoutVersion(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Renew with a plain touch, and only then compare the versions."""
-        request, granted = Lease.request, Lease.granted
+        request, granted = LockFile.request, LockFile.granted
 
-        def unconditional(lease: Lease, now: float) -> Proposal:
-            conditional = request(lease, now)
-            return Proposal((Touch(lease.name, lease.seconds),)) if lease.version else conditional
+        def unconditional(lock_file: LockFile, now: float) -> Proposal:
+            conditional = request(lock_file, now)
+            return Proposal((Touch(lock_file.name, lock_file.seconds),)) if lock_file.version else conditional
 
-        def compared(lease: Lease, result: int) -> object:
-            return granted(lease, result) if lease.version in (0, result) else lease.end()
+        def compared(lock_file: LockFile, result: int) -> object:
+            return granted(lock_file, result) if lock_file.version in (0, result) else lock_file.end()
 
-        return patch.multiple(Lease, request=unconditional, granted=compared)
+        return patch.multiple(LockFile, request=unconditional, granted=compared)
 
 
 class QueueSortedByName(BuggyServer):

@@ -76,11 +76,11 @@ class LockingProgram(Program):
         with suppress(LockHeldError, LockLostError, *_NO_OUTCOME):
             if holding := await contender.acquire():
                 is_waiting = False
-                self._tell("lock", f"version {holding.lease.version}, {holding.seconds_left:.3f} s")
+                self._tell("lock", f"version {holding.lock_file.version}, {holding.seconds_left:.3f} s")
                 await self._hold(holding, value, checker)
 
     async def _hold(self, holding: Holding, value: bytes, checker: LockChecker) -> None:
-        driver, version, ends_at = self._driver, holding.lease.version, 0.0
+        driver, version, ends_at = self._driver, holding.lock_file.version, 0.0
 
         def check() -> None:
             nonlocal ends_at
@@ -91,7 +91,8 @@ class LockingProgram(Program):
                 checker.loses(version, ends_at - driver.lease_time() - 1e-6)
 
         check()
-        driver.loop.after(0 if self.stopped else int(self._rng.random() * holding.lease.seconds * 1e6), holding.stop)
+        held_us = 0 if self.stopped else int(self._rng.random() * holding.lock_file.seconds * 1e6)
+        driver.loop.after(held_us, holding.stop)
         await holding.keep(check)
         if self._rng.random() >= GIVES_UP:
             await holding.release()

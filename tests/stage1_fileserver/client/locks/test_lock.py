@@ -21,7 +21,7 @@ from fileserver.client import (
     NoSuchFileError,
     NotAppliedError,
 )
-from fileserver.client.locks.lease import Lease
+from fileserver.client.locks.lock_file import LockFile
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.support.scripted_server import Script, in_thread, scripted
@@ -104,11 +104,11 @@ async def test_a_former_holder_does_not_change_the_next_lease(client: Client) ->
 
 
 def test_a_lease_counts_from_the_request() -> None:
-    lease = Lease(b"x", 10, b"me")
+    lock_file = LockFile(b"x", 10, b"me")
     for requested_at in 100, 105:
-        lease.request(requested_at)
-        lease.granted(7)
-        assert [lease.seconds_left(requested_at + seconds) for seconds in (4, 10)] == [6, 0]
+        lock_file.request(requested_at)
+        lock_file.granted(7)
+        assert [lock_file.seconds_left(requested_at + seconds) for seconds in (4, 10)] == [6, 0]
 
 
 async def test_the_limit_on_waiting_holds_while_files_with_longer_names_change(client: Client) -> None:

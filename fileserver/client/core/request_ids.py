@@ -1,4 +1,4 @@
-"""Gives changes an identity, so that the cluster recognises one that is sent again and doesn't make it twice.
+"""Gives changes a `RequestId`, so that the cluster recognises one that is sent again and doesn't make it twice.
 
 The cluster remembers only the last change of each client, so a client must have one change in flight at a time. Here,
 such a client is a position in the batches that are sent on one connection, and has a random name. A change that gets no
@@ -20,8 +20,8 @@ _RANDOM_BYTES: Final = 9
 """Enough that no two clients ever have the same name."""
 
 
-class Identities:
-    """The identities of the changes on one connection."""
+class RequestIds:
+    """The ids of the changes on one connection."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver: Final = driver

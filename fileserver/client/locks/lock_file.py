@@ -17,7 +17,7 @@ RENEWALS: Final = 5
 """How often a lease is renewed in the time that it lasts."""
 
 
-class Lease:
+class LockFile:
     """One attempt to acquire a lock, and the time for which it is then held. Times are seconds on any steady clock."""
 
     def __init__(self, name: bytes, seconds: int, holder: bytes) -> None:
