@@ -42,8 +42,12 @@ def test_the_example_of_a_command(tmp_path: Path) -> None:
     source = tmp_path / "fileserver"
     insert(source / "model/commands.py", "TransactionCommand: TypeAlias", declaration)
     insert(source / "model/commands.py", "    | CopyPart", "| Behead")
-    insert(source / "store/commands/handlers.py", "    Write,", "Behead,")
-    insert(source / "store/commands/handlers.py", "        case Touch():", handler)
+    insert(
+        source / "store/commands/handlers.py",
+        "from fileserver.store.refused",
+        "from fileserver.model.contents import slice_of",
+    )
+    insert(source / "store/commands/handlers.py", "        case commands.Touch():", handler)
     insert(source / "protocol/grammar.py", '    Rule("touch ', rule)
     insert(tmp_path / PERMISSIONS, '    b"copy"', request)
     (tmp_path / "tests/test_example.py").write_text(CHECK)

@@ -3,40 +3,26 @@
 Theory of operation
     A handler (:mod:`fileserver.store.commands.handlers`) reaches the store only through `Changes`, whose methods check
     the author's permissions. Changes of files go into an overlay, which later commands of the proposal see and nobody
-    else. `Changes.commit` checks the quotas against their net effect, and then updates the table and the history.
+    else. If no command is refused, a :class:`~fileserver.store.commands.commit.Commit` records their effects.
 
     So permissions, quotas, the history and kept versions follow from what a command does, and a refused proposal has
     nothing to undo. The same goes for dropping outdated checksums, and for the limit on the work of a proposal.
+
+    Plain writes bypass this module. A new check also belongs in :mod:`fileserver.store.commands.shortcut`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from enum import Enum, auto
 from heapq import merge
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Extent, is_blob
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, ZEROS_MAX, StageBlob
-from fileserver.model.contents import (
-    PIECE_BYTES,
-    Content,
-    join_all,
-    join_contents,
-    pieces_of,
-    size_of,
-)
-from fileserver.model.errors import (
-    DENIED,
-    IMPORTING,
-    NO_UPLOAD,
-    NOT_FOUND,
-    OVERLOADED,
-    STAGING_LOST,
-    Error,
-    Invalid,
-    Reason,
-)
+from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, ZEROS_MAX
+from fileserver.model.contents import PIECE_BYTES, Content, join_all, join_contents, pieces_of, size_of
+from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, NOT_FOUND, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import (
     Attributes,
@@ -50,24 +36,19 @@ from fileserver.model.files import (
     renamed_us_of,
     with_origin,
     without_origin,
-    without_times,
 )
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
+from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, Source
 from fileserver.store.content.layout import Layout
-from fileserver.store.content.undo import Range, undo_record
 from fileserver.store.queries.past import Past
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
-from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
 from fileserver.store.tables.files.stored_file import as_file
-from fileserver.store.tables.kept.version_table import Change
-from fileserver.store.tables.multipart_table import UploadChange, growth_of, unused_growth_of
-from fileserver.store.tables.staging_table import StagingTable
-from fileserver.store.tables.users import UserTable
+from fileserver.store.tables.multipart_table import UploadChange
 
 PATCHED_PIECES_MAX: Final = 30_000
 """With this many pieces more than its size explains, a file takes no patches until it has been compacted."""
@@ -78,65 +59,37 @@ _STEPS_PER_NAME: Final = 3
 _STEPS_PER_ATTRIBUTE: Final = 2
 _LIGHT_STEPS_MAX: Final = 100
 """A command with no more steps than this is executed however much work its batch has caused."""
-# Looking up a member of an enum takes as long as two calls.
-_WRITE: Final = EventKind.WRITE
-_APPEND: Final = EventKind.APPEND
-_DELETE: Final = EventKind.DELETE
-_Effect: TypeAlias = tuple[EventKind | None, Name, File | None, File | None]
-"""The kind of a change, the name, and the file before and after. The kind is None if the file keeps its version."""
-_Source: TypeAlias = tuple[Name, File, bool]
-"""The name and the file whose content a copy or a rename shares, and whether the command replaces or removes it."""
 
 
-class _Edit(NamedTuple):
-    """What a patch or a truncation has done to the old content."""
+class Role(Enum):
+    """What an author has to be to reach the state beyond the overlay."""
 
-    changed: Range
-    """What it has overwritten or cut off."""
-    copied_bytes: int
-    """The loose pieces that it has touched, and so replaced by copies."""
-    freed_bytes: int
-    """See `Layout.freed_by`."""
+    ANYONE = auto()
+    """For commands that only servers propose, and for tables that check permissions themselves."""
+    USER = auto()
+    """Has some permission."""
+    ADMIN = auto()
+    """Administers a prefix. The handler must change nothing outside that prefix."""
+    OPERATOR = auto()
+    """Has all permissions, and may act during an import."""
 
 
 class Changes:
     """The uncommitted changes of one proposal. The methods raise `Refused`."""
 
-    __slots__ = (
-        "_client",
-        "_edits",
-        "_effects",
-        "_is_staging_lost",
-        "_layouts",
-        "_overlay",
-        "_reverts",
-        "_selected",
-        "_selections",
-        "_sources",
-        "_state",
-        "_steps",
-        "_upload_change",
-        "_version",
-        "_zeros",
-        "rights",
-        "session",
-    )
-
     def __init__(self, state: State, session: int, rights: Rights, client: bytes, *, is_staging_lost: bool) -> None:
         self.session = session
         self.rights = rights
+        self.client = client
+        self.effects: list[Effect] = []
+        self.upload_change: UploadChange | None = None
         self._state = state
-        self._client = client
         self._is_staging_lost = is_staging_lost
         self._version = state.version
         self._overlay: dict[Name, File | None] = {}
-        self._reverts = self._selections = self._selected = self._steps = 0
-        self._sources: dict[int, _Source] = {}  # By the new version.
-        self._layouts: dict[int, Layout] = {}  # By the id of new content.
-        self._edits: dict[int, _Edit] = {}  # By the new version.
+        self._layouts: dict[int, Layout] = {}  # By uncommitted version.
         self._zeros: dict[int, Extent] = {}  # By size.
-        self._effects: list[_Effect] = []
-        self._upload_change: UploadChange | None = None
+        self._selections = self._selected = self._steps = 0
 
     # Files
 
@@ -193,13 +146,13 @@ class Changes:
 
     def write(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Create or replace a file, and return it. The attributes must be those that came with this content."""
-        old = self.open(name)
+        old, layout = self.open(name), None
         if type(content) is tuple:
             self.spend(len(content))
             content = self._state.sealer.seal(content)
-            self._note_layout(Layout.of(content))
+            layout = Layout.of(content)
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
-        self._add(_WRITE, name, old, new)
+        self._add(WRITE, name, old, new, layout)
         return new
 
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
@@ -240,26 +193,24 @@ class Changes:
         return self._link(name, file, target, moved, is_moved=True)
 
     def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
-        if type(new.content) is tuple and (layout := self._known_layout(name, file)):
-            self._note_layout(layout)
-        self._add(_WRITE, target, self.open(target), new)
-        if self._state.history.runs.separates_large:
-            self._sources[new.version] = name, file, is_moved
+        layout = self._known_layout(name, file) if type(new.content) is tuple else None
+        self._add(WRITE, target, self.open(target), new, layout).source = Source(name, file, is_moved)
         return new
 
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Add content to the end of a file, or create it, and return it. Attributes are dropped as by `put`."""
-        old = self.open(name)
+        old, layout = self.open(name), None
         self.spend(len(pieces_of(old.content)) if old else 0)
         if old is not None and self._is_patched(old.content):  # Sealing would make a blob of each patch.
-            whole = self._splice(self._layout_of(name, old), old.size, old.size, content).content
+            layout = self._layout_of(name, old).spliced(old.size, old.size, content, self._state.sealer.seal_all)
+            whole = layout.content
         else:
             whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
             if type(whole) is tuple and (type(content) is tuple or (old and self._known_layout(name, old))):
-                self._note_layout(Layout.of(whole))
+                layout = Layout.of(whole)
         size = (old.size if old else 0) + size_of(content)
         new = File(self._version + 1, deadline_us, size, whole, self.edited(old, attributes), self._state.date_us)
-        self._add(_APPEND, name, old, new)
+        self._add(APPEND, name, old, new, layout)
         return new
 
     def _is_patched(self, content: Content) -> bool:
@@ -275,18 +226,13 @@ class Changes:
             raise Refused(OVERLOADED)
         self.spend(len(before.pieces) // _COPIED_PIECES_PER_STEP)
         start, end = min(offset, old.size), old.size if until >= size else until
-        after = self._splice(before, start, end, join_all((self._zeros_of(offset - start), content)))
-        touched = before.pieces[slice(*before.places(max(start - 1, 0), end + 1))]
-        copied_bytes = sum([len(piece) for piece in touched if type(piece) is bytes])
+        after = before.spliced(
+            start, end, join_all((self._zeros_of(offset - start), content)), self._state.sealer.seal_all
+        )
         new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us)
-        self._edits[new.version] = _Edit((start, end), copied_bytes, before.freed_by(after))
-        self._add(_APPEND if content and offset == old.size else _WRITE, name, old, new)
+        effect = self._add(APPEND if content and offset == old.size else WRITE, name, old, new, after)
+        effect.old_layout, effect.edited = before, (start, end)
         return new
-
-    def _splice(self, layout: Layout, start: int, end: int, content: Content) -> Layout:
-        layout = layout.spliced(start, end, content, self._state.sealer.seal_all)
-        self._note_layout(layout)
-        return layout
 
     def _zeros_of(self, count: int) -> Content:
         """Return zeros. Long gaps repeat one blob, which all commands of the proposal share."""
@@ -304,13 +250,15 @@ class Changes:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        self._add(None, name, old, File(old.version, deadline_us, old.size, old.content, attributes, old.modified_us))
+        new = File(old.version, deadline_us, old.size, old.content, attributes, old.modified_us)
+        effect = self._add(None, name, old, new)
+        effect.new_layout = effect.old_layout
 
     def delete(self, name: Name) -> None:
         """Delete a file, which must exist."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        self._add(_DELETE, name, old, None)
+        self._add(DELETE, name, old, None)
 
     # Kept versions
 
@@ -351,102 +299,24 @@ class Changes:
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
             self.spend(len(new.content))
-            self._note_layout(Layout.of(new.content))
+            self.effects[-1].new_layout = self._layouts[new.version] = Layout.of(new.content)
         return new
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
         """Bring back a kept version."""
-        self._reverts += 1
-        return self.copy_version(name, file, name, file.attributes, deadline_us)
+        new = self.copy_version(name, file, name, file.attributes, deadline_us)
+        self.effects[-1].is_revert = True
+        return new
 
     def mark_deleted(self, name: Name) -> int:
         """Add a deletion of a file that doesn't exist, and return its version."""
         rule = self._state.kept.rules.in_force(name)
         if rule is None or rule.state is RuleState.ENDED:
             raise Refused(NOT_FOUND)
-        self._add(_DELETE, name, None, None)
+        self._add(DELETE, name, None, None)
         return self._version
 
-    def replace_unkept(self, name: Name, file: File | None) -> int:
-        """Replace or delete a file at once, without any row, and return the version. Call `administer_prefix` first.
-
-        The file keeps its date. Conditions on dates have to notice the change all the same, as after a rename. The
-        file gets a new identity, since a rename may have taken the old one elsewhere.
-        """
-        state = self._state
-        if file is None:
-            self._record((_DELETE, name, state.table.get(name), None))
-        else:
-            attributes = with_origin(file.attributes, renamed_us=state.date_us)
-            new = file._replace(version=state.version + 1, attributes=attributes)
-            self._note_layout(Layout.of(new.content))
-            self._record((_WRITE, name, state.table.get(name), new), 0, 0)
-        self._version = state.version
-        return state.version
-
-    def _changes(self) -> list[Change]:
-        """Return the effects that take a version. Call this before the table changes.
-
-        A patch joins the change of its file before it, so that no rule keeps a database in the middle of a commit.
-        """
-        state = self._state
-        version = state.version
-        common = version + 1, state.date_us, state.clock_us, self._client
-        has_unused = self._layouts or state.table.unused
-        changes: dict[int, Change] = {}
-        edits: dict[int, list[_Edit] | None] = {}  # All that make up a change; None if it includes a write.
-        moves = self._moves() if self._sources else {}
-        for kind, name, old, new in self._effects:
-            if kind is None:
-                continue
-            version += 1
-            old_unused = self._unused_in(name, old) if has_unused else 0
-            changes[version] = Change(name, old, new, version, *common, kind is _APPEND, old_unused)
-            if version in moves and old is not None and new is not None and moves[version][0] == name:
-                is_same_file = identity_of(old) == identity_of(new)  # A copy makes a new file, even of equal content.
-                only_times = is_same_file and without_times(old.attributes) == without_times(new.attributes)
-                changes[version] = changes[version]._replace(is_append=is_same_file, only_times=only_times)
-            if old is not None and (edit := self._edits.get(version)):
-                earlier = changes.pop(old.version, None)
-                own = edits.pop(old.version, [] if earlier is None or earlier.is_append else None)
-                edits[version] = None if own is None else [*own, edit]
-                if earlier is not None:
-                    changes[version] = earlier._replace(
-                        new=new, version=version, is_append=earlier.is_append and kind is _APPEND, only_times=False
-                    )
-        for version, own in edits.items():
-            if own is not None:
-                changes[version] = self._with_undo(changes[version], own)
-        return self._with_renames(changes, moves) if moves else [*changes.values()]
-
-    def _moves(self) -> dict[int, tuple[Name, int]]:
-        """Return the name and the version from which each new version takes over its content, free of charge."""
-        sources = self._sources if self._state.cluster_version >= VERSION_4 else {}
-        return {version: (name, file.version) for version, (name, file, is_moved) in sources.items() if is_moved}
-
-    def _with_renames(self, changes: dict[int, Change], moves: dict[int, tuple[Name, int]]) -> list[Change]:
-        """Mark the changes whose old content has a new name. If a patch has joined the rename, the content differs."""
-        can_pass_charge = self._state.kept.can_pass_charge
-        renamed = {
-            old_version
-            for version, (name, old_version) in moves.items()
-            if version in changes and name != changes[version].name and can_pass_charge(name, changes[version].name)
-        }
-        return [it._replace(is_renamed=True) if it.old and it.old.version in renamed else it for it in changes.values()]
-
-    def _with_undo(self, change: Change, edits: list[_Edit]) -> Change:
-        name, old, kept = change.name, change.old, self._state.kept
-        if old is None or change.is_append or not kept.rules.in_force(name) or not kept.takes_record(name):
-            return change
-        undo = undo_record(self._layout_of(name, old), [edit.changed for edit in edits])
-        return change._replace(undo=undo, freed_bytes=sum(edit.freed_bytes for edit in edits))
-
     # The overlay
-
-    @property
-    def clock_us(self) -> int:
-        """The time of the batch."""
-        return self._state.clock_us
 
     def deadline_us(self, exptime: Exptime) -> int:
         """Return the deadline of a file that expires in ``exptime`` seconds."""
@@ -457,26 +327,24 @@ class Changes:
 
     def _known_layout(self, name: Name, file: File) -> Layout | None:
         """Return the layout of a file without going through its pieces. If there is none, the file wastes nothing."""
-        layout = self._layouts.get(id(file.content)) or self._state.table.layouts.get(name)
+        layout = self._layouts.get(file.version) or self._state.table.layouts.get(name)
         return layout if layout is not None and layout.content is file.content else None
 
     def _layout_of(self, name: Name, file: File) -> Layout:
         return self._known_layout(name, file) or Layout.of(file.content)
 
-    def _note_layout(self, layout: Layout) -> None:
-        self._layouts[id(layout.content)] = layout
-
-    def _unused_in(self, name: Name, file: File | None) -> int:
-        layout = None if file is None else self._known_layout(name, file)
-        return 0 if layout is None else layout.unused_bytes
-
-    def _add(self, kind: EventKind | None, name: Name, old: File | None, new: File | None) -> None:
+    def _add(
+        self, kind: EventKind | None, name: Name, old: File | None, new: File | None, layout: Layout | None = None
+    ) -> Effect:
         if new is not None and len(new.attributes) > FEW_ATTRIBUTES:
             self.spend(_STEPS_PER_ATTRIBUTE * len(new.attributes))
-        self._effects.append((kind, name, old, new))
+        self._version += kind is not None
         self._overlay[name] = new
-        if kind is not None:
-            self._version += 1
+        if layout is not None:
+            self._layouts[self._version] = layout
+        old_layout = self._known_layout(name, old) if old and type(old.content) is tuple else None
+        self.effects.append(effect := Effect(kind, self._version, name, old, new, old_layout, layout))
+        return effect
 
     def spend(self, steps: int) -> None:
         """Count names, pieces or attributes that a command is about to go through. Any one file is allowed."""
@@ -502,111 +370,6 @@ class Changes:
         if self._is_staging_lost:
             raise Refused(STAGING_LOST)
 
-    def commit(self) -> None:
-        """Make the changes of files visible, unless they exceed a quota together."""
-        state = self._state
-        history = state.history
-        changes = self._changes() if state.kept.rules.by_prefix else ()
-        if state.table.quotas.by_prefix:
-            self._check_quotas(changes)
-        if changes:
-            state.kept.record(changes)
-        if self._upload_change is not None:
-            state.change_upload(self._upload_change)
-        if self._version > state.version + 1 and history.transactions is not None:
-            history.transactions.add(state.version + 1, self._version)
-        if self._sources:
-            self._record_with_links()
-        else:
-            for effect in self._effects:
-                self._record(effect)
-
-    def _check_quotas(self, changes: Sequence[Change]) -> None:
-        state = self._state
-        quotas, effects = state.table.quotas, self._effects
-        growth = [
-            (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
-            for _, name, old, new in effects
-        ]
-        if quotas.counts_unused and (self._layouts or state.table.unused):
-            unused = self._unused_in
-            growth += [(name, unused(name, new) - unused(name, old), 0) for _, name, old, new in effects]
-        if changes:
-            growth += state.kept.growth(changes)
-        if self._upload_change is not None:
-            growth += growth_of(self._upload_change)
-            growth += [(name, size, 0) for name, size in unused_growth_of(self._upload_change, quotas)]
-        exceeded = quotas.exceeded_by(growth)
-        if (
-            self._reverts == sum(kind is not None and new is not None for kind, _, _, new in effects) > 0
-            and self._upload_change is None
-        ):
-            # Reverts add no content, and have to work even if the mistake has used up the quota. They do add rows, so
-            # only an admin of the files can go on once the quota is exceeded.
-            is_admin = all(name.startswith(self.rights.admin) for _, name, _, _ in effects)
-            exceeded = [each for each in exceeded if not is_admin and quotas.by_prefix[each].is_exceeded]
-        if exceeded:
-            raise Refused(state.quota_error(exceeded))
-
-    def quota_error(self, name: Name) -> Error:
-        """Return the error for a file that doesn't fit into its quotas."""
-        return self._state.quota_error(quota.prefix for quota in self._state.table.quotas.applying_to(name))
-
-    def _record_with_links(self) -> None:
-        """Apply the effects, and let the history know which content they only share or move."""
-        moved = {(name, file.version): file for name, file, is_moved in self._sources.values() if is_moved}
-        runs: dict[tuple[Name, int], int] = {}
-
-        def run_of(name: Name, version: int) -> int:
-            # A rename by prefix may replace a file before or after it has written its content elsewhere.
-            key = name, version
-            if file := moved.pop(key, None):
-                runs[key] = self._state.history.detach(name, file)
-            return runs.get(key, 0)
-
-        for effect in self._effects:
-            kind, name, old, new = effect
-            source = self._sources.get(new.version) if new is not None and kind is not None else None
-            old_run = run_of(name, old.version) if old is not None and kind is not None else 0
-            if source is None:
-                self._record(effect, old_run)
-            else:
-                source_name, file, is_moved = source
-                self._record(effect, old_run, run_of(source_name, file.version) if is_moved else 0)
-
-    def _record(self, effect: _Effect, old_run: int = 0, new_run: int | None = None) -> None:
-        """Apply an effect to the table and the history. ``new_run`` is None unless the content is shared."""
-        kind, name, old, new = effect
-        state = self._state
-        history = state.history
-        own_bytes = self._own_bytes(old, new) if self._edits and kind is _WRITE else None
-        if old is not None and kind is not None and kind is not _APPEND and own_bytes is None:
-            history.add_replaced(name, old, old_run)
-        if new is None:
-            if old is not None:
-                state.table.remove(name)
-            history.add_removal(_DELETE, name, state.clock_us, self._client)
-        else:
-            state.table.put(name, new)
-            if kind is not None and type(new.content) is tuple:
-                state.table.set_layout(name, self._known_layout(name, new))
-            if old is not None and own_bytes is not None:
-                history.add_edit(name, old, new, own_bytes, state.clock_us, self._client)
-            elif new_run is not None:
-                history.add_link(name, new, state.clock_us, self._client, new_run)
-            elif kind is _WRITE:
-                history.add_write(name, new, state.clock_us, self._client)
-            elif kind is _APPEND:
-                history.add_append(name, new, old.size if old else 0, state.clock_us, self._client)
-        state.version += kind is not None
-
-    def _own_bytes(self, old: File | None, new: File | None) -> int | None:
-        """Return what only the old version holds after an edit; None for any change that keeps nothing of it."""
-        edit = None if new is None else self._edits.get(new.version)
-        if old is None or edit is None or edit.changed == (0, old.size):
-            return None
-        return max(edit.changed[1] - edit.changed[0], edit.copied_bytes) + edit.freed_bytes
-
     # Multipart uploads. A proposal can change one, which bounds its work.
 
     def open_upload(self, name: Name, upload_id: bytes) -> MultipartUpload:
@@ -621,7 +384,7 @@ class Changes:
         if self._find_upload(name, upload_id) is not None:
             raise Refused(Invalid(Reason.UPLOAD_EXISTS))
         deadline_us = self.deadline_us(ABANDONED_SECONDS)
-        self._upload_change = None, MultipartUpload(name, upload_id, 0, 0, self._state.date_us, deadline_us, attributes)
+        self.upload_change = None, MultipartUpload(name, upload_id, 0, 0, self._state.date_us, deadline_us, attributes)
 
     def put_part(
         self, upload: MultipartUpload, number: int, content: Content, attributes: Attributes
@@ -630,7 +393,7 @@ class Changes:
         content = self._state.sealer.seal(content)
         part = UploadedPart(upload.revision + 1, size_of(content), self._state.date_us, attributes, content)
         new = upload.with_part(number, part)._replace(deadline_us=self.deadline_us(ABANDONED_SECONDS))
-        self._upload_change = upload, new
+        self.upload_change = upload, new
         return new
 
     def limit_pieces(self, upload: MultipartUpload) -> None:
@@ -641,85 +404,32 @@ class Changes:
 
     def end_upload(self, upload: MultipartUpload) -> None:
         """Remove an open upload."""
-        self._upload_change = upload, None
+        self.upload_change = upload, None
 
     def _find_upload(self, name: Name, upload_id: bytes) -> MultipartUpload | None:
         self._authorize(name, self.rights.write)
-        if self._upload_change is not None:
+        if self.upload_change is not None:
             raise Refused(Invalid(Reason.TOO_MANY_UPLOADS))
         return self._state.multipart.get(name, upload_id)
 
     # Everything else changes at once, so it has no place in a transaction.
 
-    def administer(self) -> State:
-        """Return the whole state to an author who has all permissions."""
-        if not self.rights.has_all:
-            raise Refused(DENIED)
-        if self._is_staging_lost:
-            raise Refused(STAGING_LOST)
-        return self._state
-
-    def administer_prefix(self, prefix: Name) -> State:
-        """Return the whole state to an admin of a prefix, for changing only rules and kept versions within it."""
-        self._authorize(prefix, self.rights.admin)
-        return self._state
-
-    def for_locks(self) -> State:
-        """Return the whole state to an author who has any permission, for changing only leases and locks."""
-        if self.rights == NO_RIGHTS:
-            raise Refused(DENIED)
-        self.check_available()
+    def state_as(self, role: Role, prefix: Name = b"") -> State:
+        """Return the whole state if the author has a role."""
+        if role is Role.ADMIN:
+            self._authorize(prefix, self.rights.admin)
+        elif role is Role.USER:
+            if self.rights == NO_RIGHTS:
+                raise Refused(DENIED)
+            self.check_available()
+        elif role is Role.OPERATOR:
+            if not self.rights.has_all:
+                raise Refused(DENIED)
+            if self._is_staging_lost:
+                raise Refused(STAGING_LOST)
         return self._state
 
     @property
     def user(self) -> Name:
         """The user that the author has signed in as; empty if none."""
-        return self._client if self._state.users.by_name else b""
-
-    def note_new_permissions(self) -> None:
-        """Invalidate cached rules, since the permissions decide which of them a user sees."""
-        self._state.on_rules_changed()
-
-    def forget_content(self, last_version: int) -> None:
-        """Drop content from the history at once. Only servers propose this, so it needs no permission."""
-        state = self._state
-        state.history.trim(state.clock_us, min(last_version, state.version))
-
-    def note_erased(self, server_id: int, count: int) -> None:
-        """Note how many purges a server has erased from its directory. Only servers propose this."""
-        purges = self._state.purges
-        if server_id >= 0 and purges.erased.get(server_id, 0) < count <= purges.count:
-            purges.erased[server_id] = count
-
-    def forget_deleted(self, first_version: int, last_version: int) -> None:
-        """Drop deleted content from the history at once. Only servers propose this."""
-        self._state.history.forget_deleted(first_version, last_version)
-
-    @property
-    def users(self) -> UserTable:
-        """The users. Their table decides which of them may be changed with `rights`."""
-        return self._state.users
-
-    @property
-    def stagings(self) -> StagingTable:
-        """The unfinished stagings. They need no permission until a command uses them."""
-        return self._state.stagings
-
-    def stage_blob(self, command: StageBlob) -> int:
-        """Add a promised blob to one of the session's stagings, and return its number."""
-        if not is_blob(command.size, command.checksum) or command.reserved_bytes < 0:
-            raise Refused(STAGING_LOST)
-        extent = self._state.sealer.promise(command.size, command.checksum)
-        self.stagings.add_promised(
-            self.session, command.staging, extent, command.target, command.reserved_bytes, self.clock_us
-        )
-        return extent.blob.id.number
-
-    def seal_staging(self, staging: int, size: int) -> None:
-        """Turn the end of one of the session's stagings into a blob."""
-        self._state.stagings.seal(self.session, staging, size, self._state.sealer)
-
-    @property
-    def checkpoint(self) -> CheckpointState | None:
-        """The last checkpoint."""
-        return self._state.checkpoint
+        return self.client if self._state.users.by_name else b""

@@ -22,12 +22,14 @@ from fileserver.model.commands import (
     SetRule,
 )
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
-from fileserver.model.files import File, Name
+from fileserver.model.files import File, Name, with_origin
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import parse_lifecycle
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.versions import VERSION_4
-from fileserver.store.commands.changes import Changes
+from fileserver.store.commands.changes import Changes, Role
+from fileserver.store.commands.commit import DELETE, WRITE, Commit, Effect, Source
+from fileserver.store.content.layout import Layout
 from fileserver.store.content.undo import needed_bytes
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
@@ -58,11 +60,9 @@ def handle_kept(command: KeptCommand, changes: Changes) -> int:
     match command:
         case SetRule():
             # A restore sets its rules first, so that files which expire meanwhile are kept.
-            _set_rule(
-                command, changes.administer() if changes.rights.has_all else changes.administer_prefix(command.name)
-            )
+            _set_rule(command, changes.state_as(Role.OPERATOR if changes.rights.has_all else Role.ADMIN, command.name))
         case SetLifecycle():
-            _set_lifecycle(command, changes.administer_prefix(command.name))
+            _set_lifecycle(command, changes.state_as(Role.ADMIN, command.name))
         case Revert():
             deadline_us = current.deadline_us if (current := changes.open(command.name)) else 0
             file = _require_version(command.name, command.version, changes)
@@ -79,16 +79,16 @@ def handle_kept(command: KeptCommand, changes: Changes) -> int:
                 raise Refused(WrongVersion(current.version))
             return changes.mark_deleted(command.name)
         case Purge():
-            return _purge(command, changes.administer_prefix(command.name))
+            return _purge(command, changes.state_as(Role.ADMIN, command.name))
         case DeleteVersion():
-            state = changes.administer_prefix(command.name)
+            state = changes.state_as(Role.ADMIN, command.name)
             versions = _versions_of(state.kept.find(command.name, command.id), command.id)
             _delete_version(command, changes)
             _erase(Purged(command.name, state.version, versions), state)
         case RemoveDue():
             _remove_due(command, changes)
         case ImportVersion():
-            _import_version(command, changes.administer())
+            _import_version(command, changes.state_as(Role.OPERATOR))
         case _:
             assert_never(command)
     return 0
@@ -206,7 +206,7 @@ def _purge(command: Purge, state: State) -> int:
 
 
 def _delete_version(command: DeleteVersion, changes: Changes) -> None:
-    name, state = command.name, changes.administer_prefix(command.name)
+    name, state = command.name, changes.state_as(Role.ADMIN, command.name)
     kept, file = state.kept, state.table.get(name)
     row = kept.find(name, command.id)
     if row is not None:
@@ -222,7 +222,7 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
     start = None if file is None else (row or kept.index.row_of(name, file)).began
     if previous is not None and previous.flags & KEPT:
         start = previous.gap.end if previous.id == previous.version else previous.began
-        version = changes.replace_unkept(name, kept.file_of(previous))
+        version = _replace_unkept(name, kept.file_of(previous), changes)
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
@@ -230,7 +230,7 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
         kept.charge_old_name(previous)  # The file has a new identity.
     else:
         if is_current:
-            changes.replace_unkept(name, None)
+            _replace_unkept(name, None, changes)
         if previous is not None:
             kept.put(previous.ended(0, 0, 0))
     if file is not None:
@@ -239,8 +239,24 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
         kept.rules.add_gap(name, Gap(start, Instant(state.version, state.date_us)))
 
 
+def _replace_unkept(name: Name, file: File | None, changes: Changes) -> int:
+    """Replace or delete a file at once, without any row, and return the version.
+
+    The file keeps its date. Conditions on dates have to notice the change all the same, as after a rename. The file
+    gets a new identity, since a rename may have taken the old one elsewhere.
+    """
+    state = changes.state_as(Role.ADMIN, name)
+    effect = Effect(WRITE if file else DELETE, state.version + 1, name, state.table.get(name), None)
+    if file is not None:
+        attributes = with_origin(file.attributes, renamed_us=state.date_us)
+        effect.new = file._replace(version=effect.version, attributes=attributes)
+        effect.new_layout, effect.source = Layout.of(file.content), Source(name, file)
+    Commit(state, changes.rights, changes.client).apply([effect])
+    return effect.version
+
+
 def _remove_due(command: RemoveDue, changes: Changes) -> None:
-    name, state = command.name, changes.administer_prefix(command.name)
+    name, state = command.name, changes.state_as(Role.ADMIN, command.name)
     kept, due, file = state.kept, Due(state, state.clock_us, state.date_us), state.table.get(name)
     if command.upload:
         if (upload := state.multipart.get(name, command.upload)) is not None and due.is_abandoned(upload):

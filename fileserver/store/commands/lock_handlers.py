@@ -7,19 +7,10 @@ from typing import Final
 
 from fileserver.model.commands import CheckIdentity, CheckLease, Command, ResumeLease, SetLease, SetLocks
 from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, Invalid, Reason
-from fileserver.model.file_locks import (
-    LEASE_SECONDS_MAX,
-    SPANS_MAX,
-    Claim,
-    Coverage,
-    Mode,
-    Span,
-    is_lease,
-    parse_spans,
-)
+from fileserver.model.file_locks import LEASE_SECONDS_MAX, SPANS_MAX, Claim, Coverage, Mode, Span, is_lease, parse_spans
 from fileserver.model.files import Name, deadline_after
 from fileserver.model.versions import VERSION_4
-from fileserver.store.commands.changes import Changes
+from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.lock_table import Held, Lease
@@ -30,7 +21,7 @@ _STEPS_PER_CLAIM: Final = 40
 
 def set_lease(command: SetLease, changes: Changes) -> int:
     """Begin, renew or end a lease, and return the store's version. Raises Refused."""
-    state, lease, user = changes.for_locks(), command.lease, changes.user
+    state, lease, user = changes.state_as(Role.USER), command.lease, changes.user
     _check_terms(command, changes)
     locks, is_renewal = state.locks, command.seconds and not command.is_new
     _remove_dead(state)
@@ -50,7 +41,7 @@ def set_lease(command: SetLease, changes: Changes) -> int:
 
 def resume_lease(command: ResumeLease, changes: Changes) -> int:
     """Give the intact claims of a lease to a new one, and return the store's version. Raises Refused."""
-    state = changes.for_locks()
+    state = changes.state_as(Role.USER)
     _check_terms(command, changes)
     locks = state.locks
     former = locks.leases.get(command.former)
@@ -84,12 +75,12 @@ def note_transaction(state: State, lease: bytes, commands: Sequence[Command]) ->
 
 def check_lease(command: CheckLease, changes: Changes) -> None:
     """Raise Refused unless the author has a lease."""
-    _require_lease(changes.for_locks(), command.lease, changes.user)
+    _require_lease(changes.state_as(Role.USER), command.lease, changes.user)
 
 
 def set_locks(command: SetLocks, changes: Changes) -> int:
     """Replace a claim, and return the store's version. Raises Refused."""
-    state, lease, identity = changes.for_locks(), command.lease, command.identity
+    state, lease, identity = changes.state_as(Role.USER), command.lease, command.identity
     try:
         spans = parse_spans(command.content if isinstance(command.content, bytes) else b"too long")
     except ValueError as error:

@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.model.errors import DENIED
 from fileserver.model.users import Rights
-from fileserver.store.commands.changes import Changes
+from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
 from tests.stage1_fileserver.store.store_commands import new_store, run, write
 
@@ -34,7 +34,8 @@ def test_a_scan_includes_uncommitted_changes() -> None:
         ("append", (b"b/1", b"", 0, ())),
         ("update", (b"b/1", 0, ())),
         ("delete", (b"b/1",)),
-        ("administer", ()),
+        ("state_as", (Role.OPERATOR,)),
+        ("state_as", (Role.ADMIN, b"a/")),
     ],
 )
 def test_every_way_to_a_file_checks_permissions(method: str, arguments: tuple[object, ...]) -> None:

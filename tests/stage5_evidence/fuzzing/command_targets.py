@@ -64,7 +64,19 @@ from fileserver.model.users import Author
 from fileserver.server.backend import machine
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.store import store
-from fileserver.store.commands import changes, executor, handlers, kept_handlers, lock_handlers
+from fileserver.store.commands import (
+    admin_handlers,
+    changes,
+    commit,
+    executor,
+    file_handlers,
+    handlers,
+    kept_handlers,
+    lock_handlers,
+    memcached_handlers,
+    shortcut,
+    upload_handlers,
+)
 from fileserver.store.formats import batches, columns, fields, writes
 from fileserver.store.formats.batches import BadBatch
 from fileserver.store.formats.released import legacy
@@ -167,7 +179,8 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 
-_STORE: Final = (store, executor, handlers, changes, writes, uploads, file_table)
+_HANDLERS: Final = (handlers, admin_handlers, file_handlers, memcached_handlers, upload_handlers)
+_STORE: Final = (store, executor, shortcut, *_HANDLERS, changes, commit, writes, uploads, file_table)
 _KEPT: Final = (kept_handlers, due, past, rule_table, version_table)
 
 # ------------------------------------------------------------------------------------------- commands

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
-from fileserver.store.commands import changes
+from fileserver.store.commands import commit
 from fileserver.store.tables.multipart_table import MultipartTable
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
@@ -19,7 +19,7 @@ class PartsEscapeQuotas(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Don't count the change of an upload."""
-        return patch.object(changes, "growth_of", lambda _: [])
+        return patch.object(commit, "growth_of", lambda _: [])
 
 
 class PartsDoNotPostponeExpiry(BuggyServer):

@@ -15,8 +15,9 @@ from fileserver.model.users import Author
 from fileserver.server.service import batches as service_batches
 from fileserver.server.service import staging
 from fileserver.server.service.scheduler import Scheduler
-from fileserver.store.commands import executor
+from fileserver.store.commands import executor, shortcut
 from fileserver.store.commands.changes import Changes
+from fileserver.store.commands.commit import Commit
 from fileserver.store.formats import batches
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -34,7 +35,7 @@ class FastPathIgnoresPermissions(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Permit every run of plain writes."""
-        return patch.object(executor, "_are_permitted", lambda *_: True)
+        return patch.object(shortcut, "_are_permitted", lambda *_: True)
 
 
 class FastPathIgnoresQuotas(BuggyServer):
@@ -81,7 +82,7 @@ class AbortedTransactionCommitted(BuggyServer):
             result = run(state, commands, changes)
             if isinstance(result, Aborted):
                 with suppress(Refused):
-                    changes.commit()
+                    Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
             return result
 
         return patch.object(executor, "_run_transaction", run_and_commit)

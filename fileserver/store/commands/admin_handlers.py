@@ -1,0 +1,112 @@
+"""What the commands for users, imports and checkpoints do."""
+
+from __future__ import annotations
+
+from fileserver.model.commands import BeginImport, Checkpoint, EndImport, ImportFile, RemoveUser, ReportDigest, SetUser
+from fileserver.model.contents import size_of
+from fileserver.model.errors import IMPORTING, Invalid, Reason, WrongVersion
+from fileserver.model.files import File, deadline_after, identity_in
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
+from fileserver.store.commands.changes import Changes, Role
+from fileserver.store.commands.file_handlers import parameters, require_version
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+from fileserver.store.tables.checkpoint import CheckpointState
+from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
+from fileserver.store.tables.kept.dump_view import DumpView
+
+
+def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
+    """Add, change or remove a user. The table checks the permissions."""
+    state = changes.state_as(Role.ANYONE)
+    if isinstance(command, SetUser):
+        state.users.set(changes.rights, command.name, parameters(command.content), exists=command.exists)
+    else:
+        state.users.remove(changes.rights, command.name)
+    state.on_rules_changed()  # The permissions decide which rules a user sees.
+
+
+def begin_import(command: BeginImport, state: State) -> int:
+    """Begin an import into an empty store, or resume it."""
+    if state.unfinished_import is None:
+        if state.version or not 0 <= command.last_version <= IMPORTED_VERSION_MAX:
+            raise Refused(WrongVersion(state.version))
+        state.version = command.last_version + SKIPPED_VERSIONS
+        state.history.restart(state.version + 1)
+        state.unfinished_import = Import(command.name, state.clock_us)
+    elif state.unfinished_import.backup != command.name:
+        raise Refused(IMPORTING)
+    return state.version
+
+
+def import_file(command: ImportFile, state: State) -> int:
+    """Create a file, unless that was done before or the file has expired since the import began."""
+    gap = 1 if state.cluster_version >= RECENT_IMPORTS_SINCE else SKIPPED_VERSIONS
+    if state.unfinished_import is None or not 0 < command.version <= state.version - gap:
+        raise Refused(WrongVersion(state.version))
+    identity = identity_in(command.attributes)
+    if identity > command.version or state.table.name_of(identity) not in (None, command.name):
+        raise Refused(Invalid(Reason.BAD_VERSION))  # Locks rely on no two files ever sharing an identity.
+    file = state.table.get(command.name)
+    if file is None:
+        deadline_us = deadline_after(command.exptime, state.unfinished_import.since_us)
+        if 0 < deadline_us <= state.clock_us and _has_yet_to_be_kept(command, state):
+            deadline_us = state.clock_us + 1
+        if not 0 < deadline_us <= state.clock_us:
+            content, modified_us = state.sealer.seal(command.content), command.modified_us or state.date_us
+            file = File(command.version, deadline_us, size_of(content), content, command.attributes, modified_us)
+            state.table.put(command.name, file)
+    else:
+        require_version(file, command.version)
+        state.table.put(command.name, file._replace(attributes=command.attributes or file.attributes))
+    return command.version
+
+
+def _has_yet_to_be_kept(command: ImportFile, state: State) -> bool:
+    """Return whether a file that has expired already must be created all the same, so that its rule keeps it."""
+    has_rule = state.kept.rules.in_force(command.name) is not None
+    return has_rule and state.kept.index.next_of(command.name, command.version + 1) is None
+
+
+def end_import(command: EndImport, state: State) -> None:
+    """Accept other changes again. The backup's users, quotas and rules take effect at the same instant."""
+    if state.unfinished_import is None:
+        return
+    if state.unfinished_import.backup != command.name:
+        raise Refused(IMPORTING)
+    try:
+        settings = ClusterSettings.parse(parameters(command.content))
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_USER)) from error
+    if settings.users:
+        state.users.replace_all(settings.users)
+    for quota in settings.quotas:
+        state.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
+    for bucket in settings.rule_set.lifecycles if state.cluster_version >= VERSION_4 else ():
+        state.kept.rules.lifecycles.pop(bucket, None)  # Loading would add to rules that were set before the restore.
+        state.restored_us[bucket] = state.date_us
+    state.load_rules(settings.rule_set)
+    state.dated_clock_us = state.clock_us
+    state.unfinished_import = None
+    state.on_rules_changed()
+
+
+def checkpoint(command: Checkpoint, state: State) -> None:
+    """Replace the checkpoint by a view of the present state."""
+    if state.checkpoint is not None:
+        state.checkpoint.close()
+    table = state.table
+    summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {sorted(table.limits())}"
+    covers_details = state.cluster_version >= REAL_FILES_SINCE
+    if covers_details:
+        summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
+    text = summary.encode() + b"".join(state.rule_set().lines())
+    views = table.view((b"",), b""), DumpView(state.kept.index, state.clock_us)
+    state.checkpoint = CheckpointState(command.name, text, *views, covers_details)
+
+
+def report_digest(command: ReportDigest, checkpoint: CheckpointState | None) -> None:
+    """Note a server's digest, unless a later checkpoint has replaced the one that it belongs to."""
+    if checkpoint is not None and checkpoint.name == command.name:
+        checkpoint.digests[command.server_id] = command.digest

@@ -1,0 +1,227 @@
+"""Recording the effects of a proposal in the quotas, the kept versions, the history and the table of files.
+
+Plain writes bypass this module. A new check or step also belongs in :mod:`fileserver.store.commands.shortcut`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, TypeAlias
+
+import attrs
+
+from fileserver.model.events import EventKind
+from fileserver.model.files import File, Name, identity_of, without_times
+from fileserver.model.users import Rights
+from fileserver.model.versions import VERSION_4
+from fileserver.store.content.layout import Layout
+from fileserver.store.content.undo import Range, undo_record
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+from fileserver.store.tables.kept.version_table import Change
+from fileserver.store.tables.multipart_table import UploadChange, growth_of, unused_growth_of
+
+# Looking up a member of an enum takes as long as two calls.
+WRITE: Final = EventKind.WRITE
+APPEND: Final = EventKind.APPEND
+DELETE: Final = EventKind.DELETE
+_Moved: TypeAlias = dict[tuple[Name, int], int | None]
+"""For each name and version whose content moves, the content's run in the history, once it has one."""
+
+
+@attrs.define
+class Source:
+    """The file whose content a copy or a rename shares."""
+
+    name: Name
+    file: File
+    is_moved: bool = False
+    """Whether the command replaces or removes this file."""
+
+
+@attrs.define
+class Effect:
+    """What a command does to one file."""
+
+    kind: EventKind | None
+    """None if the file keeps its version."""
+    version: int
+    """The store's version afterwards."""
+    name: Name
+    old: File | None
+    new: File | None
+    old_layout: Layout | None = None
+    new_layout: Layout | None = None
+    """An edit has both layouts. Other effects may lack the layout of content that wastes no space."""
+    source: Source | None = None
+    edited: Range | None = None
+    """The bytes that a patch has overwritten, or a truncation has cut off."""
+    is_revert: bool = False
+
+    @property
+    def freed_bytes(self) -> int:
+        """The unused space of blobs that only the old content holds."""
+        return max(_unused_in(self.old_layout) - _unused_in(self.new_layout), 0)
+
+
+@attrs.define
+class Commit:
+    """Makes the effects of one proposal visible."""
+
+    _state: State
+    _rights: Rights
+    _client: bytes
+
+    def record(self, effects: Sequence[Effect], upload: UploadChange | None) -> None:
+        """Record all effects, or raise `Refused` and change nothing."""
+        state = self._state
+        kept = self._kept_changes(effects) if state.kept.rules.by_prefix else ()
+        if state.table.quotas.by_prefix:
+            self._check_quotas(effects, kept, upload)
+        # Nothing may be refused from here on.
+        if kept:
+            state.kept.record(kept)
+        if upload is not None:
+            state.change_upload(upload)
+        if effects:
+            self.apply(effects)
+
+    def _check_quotas(self, effects: Sequence[Effect], kept: Sequence[Change], upload: UploadChange | None) -> None:
+        quotas, growth = self._state.table.quotas, []
+        for effect in effects:
+            old, new = effect.old, effect.new
+            size = (new.size if new else 0) - (old.size if old else 0)
+            if quotas.counts_unused and (effect.old_layout or effect.new_layout):
+                size += _unused_in(effect.new_layout) - _unused_in(effect.old_layout)
+            growth.append((effect.name, size, bool(new) - bool(old)))
+        if kept:
+            growth += self._state.kept.growth(kept)
+        if upload is not None:
+            growth += growth_of(upload)
+            growth += [(name, size, 0) for name, size in unused_growth_of(upload, quotas)]
+        exceeded = quotas.exceeded_by(growth)
+        written = [effect for effect in effects if effect.kind is not None and effect.new is not None]
+        if written and all(effect.is_revert for effect in written) and upload is None:
+            # Reverts add no content, and have to work even if the mistake has used up the quota. They do add rows, so
+            # only an admin of the files can go on once the quota is exceeded.
+            is_admin = all(effect.name.startswith(self._rights.admin) for effect in effects)
+            exceeded = [each for each in exceeded if not is_admin and quotas.by_prefix[each].is_exceeded]
+        if exceeded:
+            raise Refused(self._state.quota_error(exceeded))
+
+    # Kept versions
+
+    def _kept_changes(self, effects: Sequence[Effect]) -> list[Change]:
+        """Return the effects that take a version. Call this before the table changes.
+
+        A patch joins the change of its file before it, so that no rule keeps a database in the middle of a commit.
+        """
+        state = self._state
+        common = state.version + 1, state.date_us, state.clock_us, self._client
+        changes: dict[int, Change] = {}
+        edits: dict[int, list[Effect] | None] = {}  # All that make up a change; None if it includes a write.
+        renames: dict[int, Source] = {}
+        for effect in effects:
+            if effect.kind is None:
+                continue
+            version, old, new, source = effect.version, effect.old, effect.new, effect.source
+            change = Change(
+                effect.name, old, new, version, *common, effect.kind is APPEND, _unused_in(effect.old_layout)
+            )
+            if source and source.is_moved and state.cluster_version >= VERSION_4:
+                if source.name != effect.name:
+                    renames[version] = source
+                elif old and new and identity_of(old) == identity_of(new):  # Even an equal copy is a new file.
+                    only_times = without_times(old.attributes) == without_times(new.attributes)
+                    change = change._replace(is_append=True, only_times=only_times)
+            if old and effect.edited:
+                earlier = changes.pop(old.version, None)
+                renames.pop(old.version, None)  # The content under the new name differs now.
+                own = edits.pop(old.version, [] if earlier is None or earlier.is_append else None)
+                edits[version] = None if own is None else [*own, effect]
+                if earlier is not None:
+                    is_append = earlier.is_append and change.is_append
+                    change = earlier._replace(new=new, version=version, is_append=is_append, only_times=False)
+            changes[version] = change
+        for version, own in edits.items():
+            if own is not None:
+                changes[version] = self._with_undo(changes[version], own)
+        return self._with_renames(changes, renames) if renames else [*changes.values()]
+
+    def _with_renames(self, changes: dict[int, Change], renames: dict[int, Source]) -> list[Change]:
+        """Mark the changes whose old content is charged under its new name."""
+        can_pass_charge = self._state.kept.can_pass_charge
+        renamed = {
+            it.file.version for version, it in renames.items() if can_pass_charge(it.name, changes[version].name)
+        }
+        return [it._replace(is_renamed=True) if it.old and it.old.version in renamed else it for it in changes.values()]
+
+    def _with_undo(self, change: Change, edits: list[Effect]) -> Change:
+        name, old, kept = change.name, change.old, self._state.kept
+        if old is None or change.is_append or not kept.rules.in_force(name) or not kept.takes_record(name):
+            return change
+        layout = edits[0].old_layout
+        if layout is None or layout.content is not old.content:  # The change began with an append.
+            layout = Layout.of(old.content)
+        undo = undo_record(layout, [edit.edited for edit in edits if edit.edited])
+        return change._replace(undo=undo, freed_bytes=sum(edit.freed_bytes for edit in edits))
+
+    # The history and the table
+
+    def apply(self, effects: Sequence[Effect]) -> None:
+        """Change the history and the table, without checking quotas or keeping versions."""
+        state = self._state
+        history, table = state.history, state.table
+        if effects[-1].version > state.version + 1 and history.transactions is not None:
+            history.transactions.add(state.version + 1, effects[-1].version)
+        moved: _Moved = {}
+        for effect in effects:
+            if effect.source and effect.source.is_moved and history.runs.separates_large:
+                moved[effect.source.name, effect.source.file.version] = None
+        for effect in effects:
+            if effect.kind is not None:
+                self._add_to_history(effect, moved)
+            if effect.new is not None:
+                table.put(effect.name, effect.new)
+                if effect.kind is not None and type(effect.new.content) is tuple:
+                    table.set_layout(effect.name, effect.new_layout)
+            elif effect.old is not None:
+                table.remove(effect.name)
+            state.version = effect.version
+
+    def _add_to_history(self, effect: Effect, moved: _Moved) -> None:
+        name, old, new, source = effect.name, effect.old, effect.new, effect.source
+        history, clock_us = self._state.history, self._state.clock_us
+        old_run = self._run_of(name, old, moved) if moved and old else 0
+        new_run = self._run_of(source.name, source.file, moved) if source and source.is_moved else 0
+        if new and effect.kind is APPEND:
+            history.add_append(name, new, old.size if old else 0, clock_us, self._client)
+        elif old and new and effect.edited and effect.edited != (0, old.size):
+            history.add_edit(name, old, new, _own_bytes(effect, *effect.edited), clock_us, self._client)
+        else:
+            if old is not None:
+                history.add_replaced(name, old, old_run)
+            if new is None:
+                history.add_removal(DELETE, name, clock_us, self._client)
+            elif source and history.runs.separates_large:
+                history.add_link(name, new, clock_us, self._client, new_run)
+            else:
+                history.add_write(name, new, clock_us, self._client)
+
+    def _run_of(self, name: Name, file: File, moved: _Moved) -> int:
+        # A rename by prefix may replace a file before or after it has written its content elsewhere.
+        if (run := moved.get((name, file.version), 0)) is None:
+            run = moved[name, file.version] = self._state.history.detach(name, file)
+        return run
+
+
+def _unused_in(layout: Layout | None) -> int:
+    return 0 if layout is None else layout.unused_bytes
+
+
+def _own_bytes(edit: Effect, start: int, end: int) -> int:
+    """Return what only the old version holds after an edit, which copies the loose pieces that it touches."""
+    before = edit.old_layout
+    assert before is not None, "an edit has both layouts"
+    touched = before.pieces[slice(*before.places(max(start - 1, 0), end + 1))]
+    return max(end - start, sum([len(piece) for piece in touched if type(piece) is bytes])) + edit.freed_bytes

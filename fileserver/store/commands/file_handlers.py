@@ -1,0 +1,163 @@
+"""What the commands for files do."""
+
+from __future__ import annotations
+
+from fileserver.model import commands
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
+from fileserver.model.contents import Content, bytes_of, is_loose, size_of
+from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, Invalid, Reason, WrongVersion
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    PATH_BYTES_MAX,
+    Attributes,
+    Exptime,
+    File,
+    attributes_bytes,
+    identity_of,
+    merged_attributes,
+    tags_checksum,
+    with_tags,
+)
+from fileserver.model.names import is_too_long
+from fileserver.store.commands.changes import Changes
+from fileserver.store.refused import Refused
+
+
+def require_version(file: File | None, version: int) -> File:
+    """Return a file if it exists and has this version."""
+    if file is None:
+        raise Refused(NOT_FOUND)
+    if version not in (file.version, ANY_VERSION):
+        raise Refused(WrongVersion(file.version))
+    return file
+
+
+def require_version_or_absence(file: File | None, version: int) -> None:
+    """Check a file's version, where 0 means that it must not exist."""
+    if file is not None or version != 0:
+        require_version(file, version)
+
+
+def parameters(content: Content) -> bytes:
+    """Return content that a command has to read. A server that has sealed it has a bug, and not all may have it."""
+    if not is_loose(content):
+        raise Refused(STAGING_LOST)
+    return bytes_of(content)
+
+
+def require_room(file: File | None, added: Content, size_max: int) -> None:
+    """Refuse content that would make a file too large."""
+    if (file.size if file else 0) + size_of(added) > size_max:
+        raise Refused(TOO_LARGE)
+
+
+def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> int:
+    """Return a file's deadline after a command that may leave the expiry as it is."""
+    return file.deadline_us if file and exptime == KEEP_EXPTIME else changes.deadline_us(exptime)
+
+
+def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
+    """Create or replace a file."""
+    deadline_us = changes.deadline_us(command.exptime)
+    return changes.write(command.name, command.content, deadline_us, command.attributes).version
+
+
+def append(command: commands.Append, changes: Changes) -> int:
+    """Add content to a file, or create the file."""
+    file = changes.open(command.name)
+    require_room(file, command.content, command.size_max)
+    deadline_us = new_deadline_us(file, command.exptime, changes)
+    return changes.append(command.name, command.content, deadline_us, file.attributes if file else ()).version
+
+
+def edit(command: commands.Patch | commands.Truncate, changes: Changes) -> int:
+    """Patch or truncate a file."""
+    file = require_version(changes.open(command.name), ANY_VERSION)
+    if isinstance(command, commands.Patch):
+        offset, content = command.offset, command.content
+        size = max(file.size, offset + size_of(content))
+    else:
+        offset, content, size = command.size, b"", command.size
+    if offset < 0 or size > max(command.size_max, file.size):
+        raise Refused(TOO_LARGE)
+    attributes = merged(changes.edited(file, file.attributes), command.attributes)
+    return changes.edit(command.name, offset, content, size, attributes).version
+
+
+def merged(old: Attributes, changes: Attributes) -> Attributes:
+    """Return attributes with some keys changed, unless they become too large."""
+    if not changes:
+        return old
+    attributes = merged_attributes(old, changes)
+    if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
+        raise Refused(Invalid(Reason.TOO_MANY_ATTRIBUTES))
+    return attributes
+
+
+def copy(command: commands.Copy, changes: Changes) -> int:
+    """Copy a file."""
+    changes.open(command.target)
+    file = require_version(changes.read(command.name), ANY_VERSION)
+    attributes = file.attributes if command.keeps_attributes else command.attributes
+    return changes.copy(command.name, file, command.target, attributes).version
+
+
+def rename(command: commands.Rename, changes: Changes) -> int:
+    """Move a file, unless the target is its own name."""
+    changes.open(command.target)
+    file = require_version(changes.open(command.name), ANY_VERSION)
+    if command.target == command.name:
+        return file.version
+    version = changes.move(command.name, file, command.target).version
+    changes.delete(command.name)
+    return version
+
+
+def rename_all(command: commands.RenameAll, changes: Changes) -> int:
+    """Rename all files at once: where one prefix begins with the other, a file may take the name of another."""
+    if not command.target:
+        raise Refused(Invalid(Reason.EMPTY_PREFIX))
+    changes.open(command.target)
+    files = changes.select(command.name)
+    if files and not command.merges and (existing := next(changes.scan(command.target), None)):
+        raise Refused(WrongVersion(existing[1].version))
+    targets = {command.target + name[len(command.name) :]: (name, file) for name, file in files}
+    if any(map(is_too_long, targets)):
+        raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
+    if command.target != command.name:
+        for target, (name, file) in targets.items():
+            changes.move(name, file, target)
+        for name, _ in files:
+            if name not in targets:
+                changes.delete(name)
+    return len(files)
+
+
+def check_identity(command: commands.CheckIdentity, changes: Changes) -> None:
+    """Refuse if another file has taken the name."""
+    file = require_version(changes.read(command.name), ANY_VERSION)
+    if identity_of(file) != command.identity:
+        raise Refused(WrongVersion(file.version))
+
+
+def check_tags(command: commands.CheckTags, changes: Changes) -> None:
+    """Refuse if a version has other tags."""
+    file = require_version(changes.read_version(command.name, command.version), ANY_VERSION)
+    if tags_checksum(file.attributes) != command.checksum:
+        raise Refused(WrongVersion(file.version))
+
+
+def set_tags(command: commands.SetTags, changes: Changes) -> int:
+    """Replace the tags of a version."""
+    file = changes.open(command.name)
+    if command.version != ANY_VERSION:
+        file = changes.read_version(command.name, command.version)
+    file = require_version(file, ANY_VERSION)
+    try:
+        attributes = with_tags(parameters(command.content).decode(), file.attributes)
+    except UnicodeError as error:
+        raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,))) from error
+    if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
+        raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,)))
+    changes.update_version(command.name, file.version, attributes)
+    return file.version

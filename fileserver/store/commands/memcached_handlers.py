@@ -1,0 +1,77 @@
+"""What the commands for memcached's clients do."""
+
+from __future__ import annotations
+
+import re
+from itertools import islice
+from typing import Final
+
+from fileserver.model.commands import EXPIRE_NOW, FLUSHED_AT_ONCE, Extend, Fetch, Flush, Increment, Prepend
+from fileserver.model.contents import Content, join_contents
+from fileserver.model.errors import Invalid, Reason
+from fileserver.model.files import FLAGS_MAX, Attributes, File, flags_of, with_flags
+from fileserver.store.commands.changes import Changes, Role
+from fileserver.store.commands.file_handlers import new_deadline_us, require_room, require_version
+from fileserver.store.refused import Refused
+
+_NUMBERS: Final = 1 << 64
+_match_number: Final = re.compile(rb"([+-]?[0-9]{1,20}) *").fullmatch
+
+
+def _new_flags(file: File, keep: int, add: int) -> Attributes:
+    return with_flags((flags_of(file.attributes) & keep | add) & FLAGS_MAX, file.attributes)
+
+
+def extend(command: Extend, changes: Changes) -> int:
+    """Add content to the end of a file."""
+    file = require_version(changes.open(command.name), command.if_version)
+    require_room(file, command.content, command.size_max)
+    attributes = _new_flags(file, command.keep_flags, command.add_flags)
+    return changes.append(command.name, command.content, file.deadline_us, attributes).version
+
+
+def prepend(command: Prepend, changes: Changes) -> int:
+    """Insert content at the start of a file."""
+    file = require_version(changes.open(command.name), command.if_version)
+    require_room(file, command.content, command.size_max)
+    content = join_contents(command.content, file.content)
+    attributes = _new_flags(file, command.keep_flags, 0)
+    return changes.put(command.name, content, file.deadline_us, attributes).version
+
+
+def increment(command: Increment, changes: Changes) -> File:
+    """Add to the number in a file."""
+    file = require_version(changes.open(command.name), command.if_version)
+    number, amount = _number(file.content), _number(command.amount)
+    if number is None or amount is None or not 0 <= number < _NUMBERS:
+        raise Refused(Invalid(Reason.NOT_A_NUMBER))
+    content = b"%d" % (max(0, number + amount) % _NUMBERS)
+    deadline_us = new_deadline_us(file, command.exptime, changes)
+    return changes.put(command.name, content, deadline_us, file.attributes)
+
+
+def _number(content: Content) -> int | None:
+    """Return the number that some content consists of, or None. memcached may have padded it with spaces."""
+    match = _match_number(content) if isinstance(content, bytes) else None
+    return None if match is None else int(match[1])
+
+
+def fetch(command: Fetch, changes: Changes) -> File:
+    """Change a file's expiry and flags."""
+    file = require_version(changes.open(command.name), command.if_version)
+    if command.exptime == EXPIRE_NOW:
+        changes.delete(command.name)
+        return file
+    deadline_us = new_deadline_us(file, command.exptime, changes)
+    changes.update(command.name, deadline_us, _new_flags(file, FLAGS_MAX, command.add_flags))
+    return file._replace(deadline_us=deadline_us)
+
+
+def flush(command: Flush, changes: Changes) -> int:
+    """Delete the next files of a flush."""
+    current = changes.state_as(Role.OPERATOR).version
+    last = command.last_version or current
+    names = [*islice((name for name, file in changes.scan(b"") if file.version <= last), FLUSHED_AT_ONCE + 1)]
+    for name in names[:FLUSHED_AT_ONCE]:
+        changes.delete(name)
+    return last if len(names) > FLUSHED_AT_ONCE else 0

@@ -1,0 +1,81 @@
+"""The shortcut for plain writes: a second implementation of `Write`, `Cas` and small puts, which works by column.
+
+It bypasses the handlers, `Changes` and `Commit`, and must have exactly their effect. It refuses nothing itself: if any
+write might be refused, all of them take the general path. So a new check only needs a condition that returns None.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import repeat
+
+from fileserver.model.files import File, Name, deadline_after
+from fileserver.model.s3.buckets import bucket_of
+from fileserver.model.users import NOT_SIGNED_IN, Author
+from fileserver.model.versions import TYPED_BATCHES_SINCE
+from fileserver.store.formats.writes import Writes
+from fileserver.store.state import State
+from fileserver.store.tables.kept.version_table import Change
+
+
+def write_all(state: State, writes: Writes) -> range | None:
+    """Execute a run of writes and return their versions. If any might be refused, change nothing and return None."""
+    names, authors, credentials, clock_us = writes.names, writes.authors, writes.credentials, state.clock_us
+    if state.unfinished_import is not None:
+        return None
+    if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
+        return None
+    # The permission to write a file includes looking for its bucket, and no put makes a bucket disappear.
+    if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
+        return None
+    if state.users.by_name or state.table.quotas.by_prefix:
+        # Servers of version 1 keep such writes in separate rows of the history, which is trimmed by row.
+        if state.cluster_version < TYPED_BATCHES_SINCE or not state.table.has_room(names, writes.sizes):
+            return None
+        if state.users.by_name:
+            if not _are_permitted(state, writes):
+                return None
+            if not credentials:
+                authors = ()
+            elif NOT_SIGNED_IN in credentials:
+                authors = tuple(name if proof else b"" for name, proof in zip(authors, credentials, strict=True))
+    last_version = state.version
+    versions = range(last_version + 1, last_version + 1 + len(names))
+    if writes.numbers:
+        keys = [*map(client_key, writes.authors, credentials, writes.clients)] if credentials else writes.clients
+        if not state.clients.record_all(keys, writes.numbers, versions, clock_us):
+            return None
+    deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
+    if state.kept.rules.by_prefix:
+        state.kept.record(_with_rules(state, writes, authors))
+    replaced = state.table.put_all(names, last_version, deadlines, writes.contents, writes.attributes, state.date_us)
+    state.version += len(names)
+    state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
+    return versions
+
+
+def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Iterator[Change]:
+    """Yield the writes that have a rule, before the table changes. The others of the run keep their shortcut."""
+    written: dict[Name, File] = {}
+    for at in state.kept.rules.covered(writes.names):
+        name, version, date_us = writes.names[at], state.version + 1 + at, state.date_us
+        old, unused = (
+            (written[name], 0) if name in written else (state.table.get(name), state.table.unused.get(name, 0))
+        )
+        attributes = writes.attributes[at] if writes.attributes else ()
+        new = written[name] = File(version, 0, writes.sizes[at], writes.contents[at], attributes, date_us)
+        client = authors[at] if authors else b""
+        yield Change(name, old, new, version, version, date_us, state.clock_us, client, False, unused)
+
+
+def _are_permitted(state: State, writes: Writes) -> bool:
+    if not writes.credentials:
+        return all(map(bytes.startswith, writes.names, repeat(state.users.rights(None).write)))
+    authors = [*zip(writes.authors, writes.credentials, strict=True)]
+    prefixes = {author: state.users.rights(Author(*author)).write for author in set(authors)}
+    return all(map(bytes.startswith, writes.names, map(prefixes.__getitem__, authors)))
+
+
+def client_key(author: bytes, credential: int, client: bytes) -> bytes:
+    """Return a client's key in the client table. Users have their own keys, so nobody can use up their numbers."""
+    return b"%b %b" % (author, client) if credential else client
