@@ -15,7 +15,7 @@ from typing import Final
 
 from fileserver.client.errors import ClientError
 from fileserver.client.session import Download
-from fileserver.gateway.sessions import RequestSession, content_of
+from fileserver.gateway.upstreams import Upstream, content_of
 from fileserver.host.blob_format import BlobDamaged, check_blocks, file_name, footer_bytes
 from fileserver.model.answers import Excerpt, Locations
 from fileserver.model.blobs import BLOCK_BYTES, BlobId, Location
@@ -29,24 +29,24 @@ _STEP_BYTES: Final = 8 * BLOCK_BYTES
 
 
 def file_content(
-    session: RequestSession, download: Download, name: Name, start: int, beginning: bytes = b""
+    upstream: Upstream, download: Download, name: Name, start: int, beginning: bytes = b""
 ) -> AsyncGenerator[bytes, None]:
     """Yield what has been read already, and then the rest of a `ReadRange`'s download, which begins at ``start``."""
-    if session.blob_directory is None or download.streamed_bytes < DIRECT_BYTES_MIN:
+    if upstream.blob_directory is None or download.streamed_bytes < DIRECT_BYTES_MIN:
         return content_of(download, beginning)
     assert isinstance(download.item, Excerpt), "it is the answer to a ReadRange"
     rest = Locate(name, start, download.streamed_bytes, download.item.file.version)
-    return _read(session, session.blob_directory, download, rest, beginning)
+    return _read(upstream, upstream.blob_directory, download, rest, beginning)
 
 
 async def _read(
-    session: RequestSession, directory: Path, download: Download, rest: Locate, beginning: bytes
+    upstream: Upstream, directory: Path, download: Download, rest: Locate, beginning: bytes
 ) -> AsyncGenerator[bytes, None]:
     if beginning:
         yield beginning
     sent_bytes = 0
     with suppress(ClientError):  # The version may have left the history, and then only the download has it.
-        async for piece in _read_located(session, directory, rest):
+        async for piece in _read_located(upstream, directory, rest):
             sent_bytes += len(piece)
             yield piece
     while sent_bytes < rest.length and (piece := await download.read()):
@@ -55,9 +55,9 @@ async def _read(
             yield piece[-new_bytes:]
 
 
-async def _read_located(session: RequestSession, directory: Path, rest: Locate) -> AsyncGenerator[bytes, None]:
+async def _read_located(upstream: Upstream, directory: Path, rest: Locate) -> AsyncGenerator[bytes, None]:
     """Yield the content in order, each step from a file if possible. Yield nothing if it has no files."""
-    locations = [*reversed((await session.ask(rest, Locations)).extents)]
+    locations = [*reversed((await upstream.ask(rest, Locations)).extents)]
     offset, end = rest.start, rest.start + rest.length if locations else 0
     while offset < end:
         location = locations[-1] if locations else None
@@ -69,7 +69,7 @@ async def _read_located(session: RequestSession, directory: Path, rest: Locate) 
                 locations.pop()
         else:
             size, piece = min((end if location is None else location.offset) - offset, _STEP_BYTES), None
-        yield piece or bytes_of((await session.ask(ReadRange(rest.name, offset, size, rest.version), Excerpt)).content)
+        yield piece or bytes_of((await upstream.ask(ReadRange(rest.name, offset, size, rest.version), Excerpt)).content)
         offset += size
 
 

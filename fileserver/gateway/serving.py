@@ -20,9 +20,9 @@ from fileserver.gateway.http.metrics import HttpMetrics
 from fileserver.gateway.http.port import Port
 from fileserver.gateway.http.tls import follow_certificates
 from fileserver.gateway.private_connections import connect_privately
-from fileserver.gateway.rest.app import RestApi, rest_sessions
+from fileserver.gateway.rest.app import RestApi, rest_upstreams
 from fileserver.gateway.rest.routes.probes import Probes
-from fileserver.gateway.s3.app import S3Api, s3_sessions
+from fileserver.gateway.s3.app import S3Api, s3_upstreams
 from fileserver.host.exposition import text_of
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import Origins
@@ -54,14 +54,14 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     probes = Probes(reader, writer, partial(text_of, metrics))
     encryption = follow_certificates(config, server_id, certificates) if certificates else None
     connect = partial(connect_privately, channel, writer)
-    sessions = rest_sessions(config, connect, Path(blobs))
-    guard = Guard(Origins(config), sessions.status)
+    upstreams = rest_upstreams(config, connect, Path(blobs))
+    guard = Guard(Origins(config), upstreams.status)
     rest = RestApi(
-        config, server_id, sessions, guard, probes.answer, encryption.dialling("client") if encryption else None
+        config, server_id, upstreams, guard, probes.answer, encryption.dialling("client") if encryption else None
     )
     limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
     http_port = Port(rest, limits, metrics.http, tls.get("http"))
-    s3 = S3Api(config, s3_sessions(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
+    s3 = S3Api(config, s3_upstreams(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
     s3_port = Port(s3, limits, metrics.s3, tls.get("s3"))
 
     async def follow_server() -> None:

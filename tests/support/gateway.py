@@ -23,7 +23,7 @@ from fileserver.gateway.asyncio_channel import open_channel
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.metrics import RequestCounts
 from fileserver.gateway.http.port import Port
-from fileserver.gateway.rest.app import RestApi, rest_sessions
+from fileserver.gateway.rest.app import RestApi, rest_upstreams
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import Origins
 from fileserver.model.names import name_of
@@ -125,9 +125,9 @@ def web_next_to(client_port: int, **settings: Any) -> Iterator[Web]:
     address = Address("127.0.0.1", client_port)
     servers = (ServerConfig(1, address, Address("127.0.0.1", 1), Address("127.0.0.1", 2)),)
     config = ClusterConfig(cluster="alone", servers=servers, **{"max_file_bytes": MAX_FILE_BYTES, **settings})
-    sessions = rest_sessions(config, lambda *_: open_channel("127.0.0.1", client_port))
-    api = RestApi(config, 1, sessions, Guard(Origins(config), sessions.status), probe=None)  # Stage 4 tests probes.
-    with serving(api, ConnectionLimits.of(config), 1, sessions.close) as (port, _):
+    upstreams = rest_upstreams(config, lambda *_: open_channel("127.0.0.1", client_port))
+    api = RestApi(config, 1, upstreams, Guard(Origins(config), upstreams.status), probe=None)  # Stage 4 tests probes.
+    with serving(api, ConnectionLimits.of(config), 1, upstreams.close) as (port, _):
         yield Web(port, client_port)
 
 

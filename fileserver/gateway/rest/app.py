@@ -15,25 +15,25 @@ from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import cors, problems
 from fileserver.gateway.rest.arguments import path_of_url
-from fileserver.gateway.rest.authentication import Authenticator, identity_of
+from fileserver.gateway.rest.authentication import Authenticator, principal_of
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import commands, files, folders, history, links, lists, moves, rules, versions
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, Page
-from fileserver.gateway.sessions import Connect, RequestSession, Sessions
+from fileserver.gateway.upstreams import Connect, Upstream, Upstreams
 from fileserver.host import probes
 from fileserver.host.problems import Problem
 from fileserver.model.errors import Redirect
 
-Handler: TypeAlias = Callable[[Request, RequestSession], Awaitable[Response]]
+Handler: TypeAlias = Callable[[Request, Upstream], Awaitable[Response]]
 _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
 _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 
 
-def rest_sessions(config: ClusterConfig, connect: Connect, blob_directory: Path | None = None) -> Sessions:
-    """Return sessions that never repeat a request: an HTTP client gets 503 or 504, and decides that itself."""
-    return Sessions(
+def rest_upstreams(config: ClusterConfig, connect: Connect, blob_directory: Path | None = None) -> Upstreams:
+    """Return upstreams that never repeat a request: an HTTP client gets 503 or 504, and decides that itself."""
+    return Upstreams(
         config, connect, config.request_timeout_us / 1e6 + _EXTRA_SECONDS, retry=False, blob_directory=blob_directory
     )
 
@@ -45,16 +45,16 @@ class RestApi:
         self,
         config: ClusterConfig,
         server_id: int,
-        sessions: Sessions,
+        upstreams: Upstreams,
         guard: Guard,
         probe: Callable[[Request], Awaitable[Response]],
         tls: SSLContext | None = None,
     ) -> None:
         """``probe`` answers the probes. ``tls`` is for connections to other servers."""
-        self._sessions: Final = sessions
+        self._upstreams: Final = upstreams
         self._guard: Final = guard
         self._probe: Final = probe
-        self._authenticator: Final = Authenticator(sessions)
+        self._authenticator: Final = Authenticator(upstreams)
         page, size_max = Page(), config.max_file_bytes
         self._routes: Final[dict[str, dict[str, Handler]]] = {
             "/files": {**_readable(lists.list_files), "DELETE": folders.delete},
@@ -89,7 +89,7 @@ class RestApi:
             "/openapi.json": _readable(_describe),
             "/": _readable(page.index),
             "/page/*": _readable(page.file),
-            "/cluster": _readable(ClusterStates(config, server_id, sessions, tls).respond),
+            "/cluster": _readable(ClusterStates(config, server_id, upstreams, tls).respond),
         }
 
     async def handle(self, request: Request) -> Response:
@@ -118,14 +118,14 @@ class RestApi:
                 return Response(HTTPStatus.NO_CONTENT, allow)
             why = f"{method} isn't possible here; the methods are {allow['Allow']}"
             raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, why, allow)
-        session = self._sessions.open(identity_of(request))
-        request.cleanups.append(session.close)
+        upstream = self._upstreams.open(principal_of(request))
+        request.cleanups.append(upstream.close)
         try:
-            return await handlers[method](request, session)
+            return await handlers[method](request, upstream)
         except DeniedError as error:
             raise await self._authenticator.problem_for(error, request) from None
         except NotAppliedError as error:
-            if isinstance(error.error, Redirect) and (status := await self._sessions.status()):
+            if isinstance(error.error, Redirect) and (status := await self._upstreams.status()):
                 for server in status["servers"]:
                     if server["client"] == error.error.address:
                         return Response(HTTPStatus.TEMPORARY_REDIRECT, {"Location": request.url_at(server["http"])})
@@ -156,5 +156,5 @@ def _readable(handler: Handler) -> dict[str, Handler]:
     return {"GET": handler, "HEAD": handler}
 
 
-async def _describe(_request: Request, _session: RequestSession) -> Response:
+async def _describe(_request: Request, _upstream: Upstream) -> Response:
     return json_response(DESCRIPTION, "no-cache")

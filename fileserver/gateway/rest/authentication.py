@@ -23,7 +23,7 @@ from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.responses import json_response
-from fileserver.gateway.sessions import Identity, RequestSession, Sessions
+from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
 from fileserver.host.http_limits import REQUEST_SECONDS
 from fileserver.host.origins import CHANGING_GETS
 from fileserver.host.problems import Problem
@@ -76,11 +76,11 @@ def _credentials(user: bytes, token: bytes) -> SignIn:
     return SignIn(CLIENT.parse(user), NAME.parse(token))
 
 
-def identity_of(request: Request) -> Identity:
+def principal_of(request: Request) -> Principal:
     """Return the sender of a request."""
     has_credentials = "cookie" in request.headers or "authorization" in request.headers
     sign_in = (_cookie_credentials(request) or _header_credentials(request)) if has_credentials else None
-    return Identity(request.address, request.certified_user, sign_in=sign_in)
+    return Principal(request.address, request.certified_user, sign_in=sign_in)
 
 
 def _challenge(request: Request) -> str:
@@ -135,48 +135,48 @@ async def _form_credentials(request: Request) -> SignIn:
 class Authenticator:
     """Answers ``/session``, where the web page's user signs in and out, and explains why a request is denied."""
 
-    _sessions: Sessions
+    _upstreams: Upstreams
 
     async def problem_for(self, error: DeniedError, request: Request) -> Problem:
         """Return 401 if signing in can help, and else 403."""
-        identity = identity_of(request)
-        if not (identity.sign_in or identity.certified_user):
+        principal = principal_of(request)
+        if not (principal.sign_in or principal.certified_user):
             takes_cookie = path_of_url(request) not in CHANGING_GETS
             page = ", or on the page at /" if takes_cookie else "; signing in on the page doesn't count here"
             return _unauthorized(request, f"this needs a permission; {_HOW}{page}")
-        if error.reason is Reason.WRONG_TOKEN or (identity.sign_in and not await self._has_right_token(identity)):
+        if error.reason is Reason.WRONG_TOKEN or (principal.sign_in and not await self._has_right_token(principal)):
             return _unauthorized(request, _WRONG_TOKEN)
         return Problem(HTTPStatus.FORBIDDEN, "this needs a permission that you don't have; ask an admin")
 
-    async def describe(self, request: Request, _session: RequestSession) -> Response:
+    async def describe(self, request: Request, _upstream: Upstream) -> Response:
         """Answer a GET."""
-        identity = identity_of(request)
-        signed_in = identity.sign_in if identity.sign_in and await self._has_right_token(identity) else None
-        user = signed_in.name if signed_in else identity.certified_user
+        principal = principal_of(request)
+        signed_in = principal.sign_in if principal.sign_in and await self._has_right_token(principal) else None
+        user = signed_in.name if signed_in else principal.certified_user
         can_sign_out = bool(signed_in and _cookie_credentials(request))  # Browsers keep the other credentials.
         return json_response(
             {"user": user.decode("utf-8", "replace") or None, "can_sign_out": can_sign_out}, "no-store"
         )
 
-    async def sign_in(self, request: Request, _session: RequestSession) -> Response:
+    async def sign_in(self, request: Request, _upstream: Upstream) -> Response:
         """Answer a POST."""
         request.is_unauthenticated = True
         given = await _form_credentials(request)
-        if not await self._has_right_token(identity_of(request)._replace(sign_in=given)):
+        if not await self._has_right_token(principal_of(request)._replace(sign_in=given)):
             raise Problem(HTTPStatus.UNAUTHORIZED, _WRONG_TOKEN, {"WWW-Authenticate": _BEARER})
         value = urlsafe_b64encode(b"%b:%b" % (given.name, given.token)).decode()
         cookie = f"{COOKIE}={value}; {_ATTRIBUTES}{'; Secure' * _uses_https(request)}"
         return Response(HTTPStatus.NO_CONTENT, {"Set-Cookie": cookie})
 
-    async def sign_out(self, _request: Request, _session: RequestSession) -> Response:
+    async def sign_out(self, _request: Request, _upstream: Upstream) -> Response:
         """Answer a DELETE."""
         return Response(HTTPStatus.NO_CONTENT, {"Set-Cookie": _NO_COOKIE})
 
-    async def _has_right_token(self, identity: Identity) -> bool:
+    async def _has_right_token(self, principal: Principal) -> bool:
         """Sign in anew: the token may have been replaced since the sender's connections were made."""
         try:
-            with self._sessions.open(identity, is_fresh=True) as session:
-                await session.call(GetStatus())
+            with self._upstreams.open(principal, is_fresh=True) as upstream:
+                await upstream.call(GetStatus())
         except DeniedError:
             return False
         return True

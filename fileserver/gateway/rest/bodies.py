@@ -12,7 +12,7 @@ import attrs
 from fileserver.client.session import Reply, Upload
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.rest.digests import verified
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.commands import Command
 
@@ -32,11 +32,11 @@ class Body:
     size: int | None = None
     """The size of large content, if the client has announced one."""
 
-    async def send(self, session: RequestSession, commands: Sequence[Command]) -> Reply:
+    async def send(self, upstream: Upstream, commands: Sequence[Command]) -> Reply:
         """Execute commands, the last of which has `content`. Large content can be sent only once."""
         if self.rest is None:
-            return await session.change(*commands)
-        with await session.upload(commands, self.size) as upload:
+            return await upstream.change(*commands)
+        with await upstream.upload(commands, self.size) as upload:
             piece: bytes | None = self.content
             while piece is not None:
                 await upload.send(piece)

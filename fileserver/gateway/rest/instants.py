@@ -15,7 +15,7 @@ from fileserver.client.dates import parse_date
 from fileserver.client.errors import GoneError, UnknownPastError
 from fileserver.client.session import expect, rule_set_in
 from fileserver.gateway.rest.arguments import number
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.answers import FoundInstant
 from fileserver.model.files import DATE_US_MAX, Name
@@ -73,7 +73,7 @@ class _Unknown(Problem):
 class Past:
     """The past of one file, or of the files with a prefix. The methods raise Problem."""
 
-    _session: RequestSession
+    _upstream: Upstream
     _name: Name
     _is_prefix: bool = True
 
@@ -113,12 +113,12 @@ class Past:
         since = Instant(error.version, 0)
         with suppress(GoneError):  # Without a rule only the present is known, and that may have passed.
             since = (await self._find(error.version, is_date=False)).instant
-        rules = rule_set_in(await self._session.call(ListRules(self._name))).rules
+        rules = rule_set_in(await self._upstream.call(ListRules(self._name))).rules
         has_rule = any(self._name.startswith(rule.prefix) and rule.state != RuleState.ENDED for rule in rules)
         return _Unknown(since, unknown, has_rule=has_rule)
 
     async def _find(self, when: int | Partly, *, is_date: bool) -> FoundInstant:
-        reply = await self._session.call(FindInstant(when, is_date, self._is_prefix, self._name))
+        reply = await self._upstream.call(FindInstant(when, is_date, self._is_prefix, self._name))
         return expect(FoundInstant, reply[-1] if isinstance(reply, list) else reply)
 
 

@@ -11,7 +11,7 @@ from fileserver.client.session import Download, expect
 from fileserver.gateway.direct_reads import file_content
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.sessions import RequestSession, content_of
+from fileserver.gateway.upstreams import Upstream, content_of
 from fileserver.host.responses import http_date
 from fileserver.model.answers import Excerpt
 from fileserver.model.files import MICROSECONDS, Attributes
@@ -49,14 +49,14 @@ async def content_response(download: Download, headers: dict[str, str]) -> Respo
 
 
 async def file_response(
-    session: RequestSession, query: ReadRange, headers_for: Callable[[Excerpt], dict[str, str]]
+    upstream: Upstream, query: ReadRange, headers_for: Callable[[Excerpt], dict[str, str]]
 ) -> Response:
     """Return a response with a range of a file, as `content_response` does."""
-    download = await session.download(query)
+    download = await upstream.download(query)
     answer = expect(Excerpt, download.item)
     headers = headers_for(answer)
     beginning = await _begin(download, headers, answer.file.attributes)
-    content = file_content(session, download, query.name, query.start + len(beginning), beginning)
+    content = file_content(upstream, download, query.name, query.start + len(beginning), beginning)
     return Response(HTTPStatus.OK, headers, content)
 
 

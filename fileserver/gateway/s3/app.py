@@ -3,7 +3,7 @@
 This is what happens to ``PUT /shop/a``:
 
 1. ``http.connection`` turns the head into a `Request`. The body waits until it is asked for.
-2. This module checks the guard and the signature, and takes a session with the sender's permissions from ``sessions``.
+2. This module checks the guard and the signature, and opens an `Upstream` with the sender's permissions.
 3. ``api.routing`` chooses the handler, and refuses whatever that handler would ignore.
 4. ``api.conditions`` begins a transaction with a check that the bucket has a file. A condition adds a check of the
    file's version; if that check fails, the put starts over.
@@ -39,7 +39,7 @@ from fileserver.gateway.s3.bucket_rules import RuleCache
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
 from fileserver.gateway.s3.form_data import Form
 from fileserver.gateway.s3.signatures import form_signature, is_signed
-from fileserver.gateway.sessions import Connect, Sessions
+from fileserver.gateway.upstreams import Connect, Upstreams
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import is_foreign_to_s3
 from fileserver.host.probes import is_minio_probe
@@ -52,9 +52,9 @@ _BAD_BUCKET: Final = "A bucket in the host name can have only letters, digits, d
 _is_bucket: Final = re.compile(r"[-\w.]+", re.ASCII).fullmatch
 
 
-def s3_sessions(config: ClusterConfig, connect: Connect, blob_directory: Path | None = None) -> Sessions:
-    """Return sessions that repeat requests, with ``once``. An SDK that repeats a conditional put would fail it."""
-    return Sessions(config, connect, config.request_timeout_us / 1e6, _is_worth_retrying, blob_directory)
+def s3_upstreams(config: ClusterConfig, connect: Connect, blob_directory: Path | None = None) -> Upstreams:
+    """Return upstreams that repeat requests, with ``once``. An SDK that repeats a conditional put would fail it."""
+    return Upstreams(config, connect, config.request_timeout_us / 1e6, _is_worth_retrying, blob_directory)
 
 
 def _is_worth_retrying(error: Error) -> bool:
@@ -68,7 +68,7 @@ class S3Api:
     def __init__(
         self,
         config: ClusterConfig,
-        sessions: Sessions,
+        upstreams: Upstreams,
         guard: Guard,
         rule_generation: Callable[[], int] = lambda: 0,
         probe: Callable[[Request], Awaitable[Response]] | None = None,
@@ -78,8 +78,8 @@ class S3Api:
         self._rules: Final = RuleCache(rule_generation)
         self._config: Final = config
         self._guard: Final = guard
-        self._browsers: Final = Browsers(sessions)
-        self._authenticator: Final = Authenticator(sessions, is_audited=config.audit_log)
+        self._browsers: Final = Browsers(upstreams)
+        self._authenticator: Final = Authenticator(upstreams, is_audited=config.audit_log)
 
     async def handle(self, request: Request) -> Response:
         """See `Api`."""
@@ -153,14 +153,14 @@ class S3Api:
         form = Form(request)
         await form.receive_fields(ConnectionLimits.of(self._config).head_seconds)
         sender = await self._authenticator.authenticate_form(request, form_signature(form.fields))
-        request.cleanups.append(sender.session.close)
+        request.cleanups.append(sender.upstream.close)
         call = S3Call(request, sender, self._config, Location.parse(request.resource), {}, self._rules)
         await cross_site.admit(call)
         return await post_object(call, form)
 
     async def _execute(self, request: Request, *, fresh: bool) -> Response:
         sender = await self._authenticator.authenticate(request, fresh=fresh)
-        request.cleanups.append(sender.session.close)
+        request.cleanups.append(sender.upstream.close)
         query = _parse_query(request.raw_query) if request.raw_query else {}
         call = S3Call(request, sender, self._config, Location.parse(request.resource), query, self._rules)
         if request.is_from_other_site:

@@ -1,7 +1,7 @@
 """Identifies the sender of a request to the S3 port.
 
 The gateway checks signatures, with keys that it gets from its server and remembers. What it remembers may be out of
-date, and that is safe in both directions. A signature is only refused after asking the server again. And a session has
+date, and that is safe in both directions. A signature is only refused after asking the server again. An upstream has
 the credential of the key that was used, or `WITHOUT_USERS`, so the cluster denies its requests from the moment at which
 that key is replaced or the first user is added.
 """
@@ -27,7 +27,7 @@ from fileserver.gateway.s3.signatures import (
     is_signed,
     signature_of,
 )
-from fileserver.gateway.sessions import Identity, RequestSession, Sessions
+from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
 from fileserver.model.answers import Done, Key
 from fileserver.model.queries import GetKey
 from fileserver.model.s3.links import SECRET_OF_ANYONE
@@ -44,7 +44,7 @@ _KEYS_MAX: Final = 10_000
 class Sender:
     """The sender of one request."""
 
-    session: RequestSession
+    upstream: Upstream
     """Has the sender's rights."""
     user: str = ""
     """Empty if the sender isn't a user."""
@@ -55,8 +55,8 @@ class Sender:
 class Authenticator:
     """Finds the sender of each request."""
 
-    def __init__(self, sessions: Sessions, *, is_audited: bool) -> None:
-        self._sessions: Final = sessions
+    def __init__(self, upstreams: Upstreams, *, is_audited: bool) -> None:
+        self._upstreams: Final = upstreams
         self._is_audited: Final = is_audited
         self._has_users = True  # No key is known yet, so the first signature makes it ask.
         self._keys: Final[dict[bytes, Key]] = {}
@@ -92,27 +92,27 @@ class Authenticator:
         # How much the sender may send, and whether it may override headers, depends on whether there are users.
         if not request.has_arrived or (request.raw_query and b"response-" in unquote_to_bytes(request.raw_query)):
             await self._look_up(ANYONE)
-        session = self._sessions.open(Identity(request.address, request.certified_user))
-        return Sender(session, request.certified_user.decode("utf-8", "replace"))
+        upstream = self._upstreams.open(Principal(request.address, request.certified_user))
+        return Sender(upstream, request.certified_user.decode("utf-8", "replace"))
 
     def _verify(self, request: Request, of_form: FormSignature | None = None) -> Sender:
         """Check the signature of a request, or that of its form, against what is known about the users."""
         if not self._has_users:
             check_expiry(request, time.time())
-            identity = Identity(request.address, request.certified_user, b"", WITHOUT_USERS)
-            return Sender(self._sessions.open(identity))
+            principal = Principal(request.address, request.certified_user, b"", WITHOUT_USERS)
+            return Sender(self._upstreams.open(principal))
         signature = of_form or signature_of(request, time.time())
         name = signature.access_key.encode("latin-1")
         if name == ANYONE and of_form is None:  # A share link that only expires. Its sender is nobody in particular.
             chunks = signature.verify(request, SECRET_OF_ANYONE)
-            return Sender(self._sessions.open(Identity(request.address)), "", chunks)
+            return Sender(self._upstreams.open(Principal(request.address)), "", chunks)
         key = self._keys.get(name)
         if key is None:
             why = "No user with this name has a key. An admin can make one with bin/fs users key NAME."
             raise S3Error("InvalidAccessKeyId", why, AWSAccessKeyId=name.decode("utf-8", "replace"))
         chunks = signature.verify(request, key.secret)
-        session = self._sessions.open(Identity(request.address, b"", name, key.credential))
-        return Sender(session, name.decode(), chunks)
+        upstream = self._upstreams.open(Principal(request.address, b"", name, key.credential))
+        return Sender(upstream, name.decode(), chunks)
 
     async def _verify_afresh(self, request: Request, of_form: FormSignature | None = None) -> Sender:
         name = _claimed_user(request, of_form)
@@ -122,16 +122,16 @@ class Authenticator:
         except S3Error:
             if self._is_audited:
                 report = ReportSignature(name or b"-", request.address.encode() or b"-")
-                with self._sessions.open(Identity()) as session:
-                    await session.call(report)
+                with self._upstreams.open(Principal()) as upstream:
+                    await upstream.call(report)
             await asyncio.sleep(_REFUSAL_SECONDS)
             raise
 
     async def _look_up(self, name: bytes) -> None:
         """Learn whether there are users, and the key of one. All lookups share a session, which limits their load."""
         try:
-            with self._sessions.open(Identity()) as session:
-                answer = await session.call(GetKey(name))
+            with self._upstreams.open(Principal()) as upstream:
+                answer = await upstream.call(GetKey(name))
         except NoSuchFileError:
             self._has_users = True
             self._keys.pop(name, None)

@@ -11,7 +11,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import cors_rules
 from fileserver.gateway.s3.api.call import Location
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.sessions import Identity, Sessions
+from fileserver.gateway.upstreams import Principal, Upstreams
 from fileserver.model.queries import GetBucket
 from fileserver.model.s3.buckets import BucketSettings
 
@@ -22,8 +22,8 @@ _UNAVAILABLE: Final = (HTTPStatus.INTERNAL_SERVER_ERROR, HTTPStatus.SERVICE_UNAV
 class Browsers:
     """The part of the S3 port that only pages of other sites need."""
 
-    def __init__(self, sessions: Sessions) -> None:
-        self._sessions: Final = sessions
+    def __init__(self, upstreams: Upstreams) -> None:
+        self._upstreams: Final = upstreams
         self._last_seen: Final[dict[str, str]] = {}
         """CORS documents by bucket. They may be outdated, so they only serve to show that the server is unavailable."""
 
@@ -70,8 +70,8 @@ class Browsers:
         location = _bucket_of(request)
         if not location.bucket:
             return ""
-        with self._sessions.open(Identity(request.address)) as session:
-            settings = await session.ask(GetBucket(location.marker, is_for_gateway=True), BucketSettings)
+        with self._upstreams.open(Principal(request.address)) as upstream:
+            settings = await upstream.ask(GetBucket(location.marker, is_for_gateway=True), BucketSettings)
         return settings.documents.get(cors_rules.NAME, "")
 
 

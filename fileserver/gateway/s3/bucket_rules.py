@@ -67,10 +67,10 @@ class RuleCache:
         if generation != self._cached_generation or self._size > _CACHED_MAX:
             self._entries.clear()
             self._cached_generation, self._size = generation, 0
-        key = sender.user, sender.session.credential, marker  # A key that has been replaced is denied everything.
+        key = sender.user, sender.upstream.credential, marker  # A key that has been replaced is denied everything.
         if (rules := self._entries.get(key)) is None:
             try:
-                rules = BucketRules(rule_set_in(await sender.session.call(ListRules(marker))))
+                rules = BucketRules(rule_set_in(await sender.upstream.call(ListRules(marker))))
             except DeniedError:
                 rules = NO_RULES  # The request is for a public object, or will be denied too.
             if generation == self._cached_generation:  # Otherwise the reply may be older than the other entries.

@@ -58,7 +58,7 @@ class Payload:
         """Check the headers that describe the body. ``with_checksum`` is as for `BodyVerifier`."""
         self.verifier: Final = BodyVerifier(request.headers, sender.chunks, size_max, with_checksum=with_checksum)
         self._request: Final = request
-        self._session: Final = sender.session
+        self._upstream: Final = sender.upstream
         self._permission: Final = permission
         self._budget: Final = _UNAUTHENTICATED_MEMORY if request.is_unauthenticated else _MEMORY
         self._body = bytearray()  # What has been collected, and neither verified nor passed on.
@@ -96,12 +96,12 @@ class Payload:
                 return await self._stream(make(content=b""), describe, checks)
             self._content = await self._verified()
         command = make(content=self._content, attributes=describe())
-        return await self._session.call(Proposal((*checks, command), is_transaction=bool(checks)))
+        return await self._upstream.call(Proposal((*checks, command), is_transaction=bool(checks)))
 
     async def _require_permission(self) -> None:
         """Raise DeniedError before the body takes memory, or is invited with 100 Continue."""
         if not self._request.has_arrived:
-            await self._session.call(self._permission)
+            await self._upstream.call(self._permission)
 
     async def _collect(self, size_max: int) -> bool:
         """Receive the body until it ends or is longer than ``size_max``. Return whether it has ended."""
@@ -129,7 +129,7 @@ class Payload:
         self._use_memory(_COLLECTED_BYTES_MAX)
         await self._probe(command.name, checks)  # The client may be waiting for 100 Continue.
         self._is_streamed = True
-        with await self._session.upload((*checks, command), self.verifier.stated_size, with_trailer=True) as upload:
+        with await self._upstream.upload((*checks, command), self.verifier.stated_size, with_trailer=True) as upload:
             await self._pass_on(upload)
             self.md5, self.checksum = self.verifier.finish(self._request.trailers)
             return await upload.commit(describe())
@@ -157,7 +157,7 @@ class Payload:
         """Raise the error that the checks or the permissions would cause now. Change nothing."""
         required = next((each.if_version for each in checks if type(each) is Check), None)
         try:
-            await self._session.call(Proposal((*checks, Cas(name, b"", _UNREACHED_VERSION)), is_transaction=True))
+            await self._upstream.call(Proposal((*checks, Cas(name, b"", _UNREACHED_VERSION)), is_transaction=True))
         except NoSuchFileError as error:
             if error.name.encode() != name or required:
                 raise

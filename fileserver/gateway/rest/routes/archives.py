@@ -15,7 +15,7 @@ from fileserver.client.session import Download
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, parameters
 from fileserver.gateway.rest.zip_writer import Entry, ZipWriter
-from fileserver.gateway.sessions import RequestSession, content_of
+from fileserver.gateway.upstreams import Upstream, content_of
 from fileserver.host.problems import Problem
 from fileserver.model.answers import FilePage
 from fileserver.model.contents import bytes_of
@@ -34,10 +34,10 @@ _is_only_dots: Final = re.compile(rb"[\0- \x7f]*+(?:\.[\0- \x7f]*+){1,2}").fullm
 """Whether a segment is ``.`` or ``..``, at least to programs that drop spaces or control characters."""
 
 
-async def zip_response(request: Request, session: RequestSession) -> Response:
+async def zip_response(request: Request, upstream: Upstream) -> Response:
     """Return a zip archive, whose paths begin after the last slash of the prefix."""
     prefix = Prefix.parse(parameters(request, "prefix", "format"))
-    dump = await session.download(Dump(prefix.stem, with_details=True))
+    dump = await upstream.download(Dump(prefix.stem, with_details=True))
     await dump.receive()  # The files follow the head.
     files = _selected(dump, prefix)
     first = await anext(files, None)

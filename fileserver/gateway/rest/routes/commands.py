@@ -12,7 +12,7 @@ from fileserver.gateway.rest import kept_attributes
 from fileserver.gateway.rest.arguments import author, checked_name, parameters
 from fileserver.gateway.rest.responses import content_response
 from fileserver.gateway.rest.routes.files import delete_file, existing_file, look
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.commands import Cas, Write
 from fileserver.model.errors import Reason
@@ -27,7 +27,7 @@ def _key(given: Mapping[str, bytes]) -> bytes:
     return checked_name(given["key"])
 
 
-async def set_value(request: Request, session: RequestSession, size_max: int) -> Response:
+async def set_value(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Write a file."""
     given = parameters(request, "key", "val")
     name = _key(given)
@@ -35,24 +35,24 @@ async def set_value(request: Request, session: RequestSession, size_max: int) ->
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter val is missing")
     if len(given["val"]) > size_max:  # The server would close the connection, which other requests share.
         raise Problem(HTTPStatus.BAD_REQUEST, Reason.CONTENT_TOO_LARGE.text(size_max))
-    session.author = author(request)
-    before = await look(request, session, name)
+    upstream.author = author(request)
+    before = await look(request, upstream, name)
     attributes = kept_attributes.after_replacing(name, before.attributes, (), request.headers)
     if before.required is None:
-        await session.change(Write(name, given["val"], 0, attributes))
+        await upstream.change(Write(name, given["val"], 0, attributes))
     else:
         with existing_file():
-            await session.change(Cas(name, given["val"], before.required, 0, attributes))
+            await upstream.change(Cas(name, given["val"], before.required, 0, attributes))
     return Response(HTTPStatus.OK, {**_HEADERS}, b"set value")
 
 
-async def get_value(request: Request, session: RequestSession) -> Response:
+async def get_value(request: Request, upstream: Upstream) -> Response:
     """Return the content of a file."""
-    download = await session.download(Read(_key(parameters(request, "key"))))
+    download = await upstream.download(Read(_key(parameters(request, "key"))))
     return await content_response(download, {**_HEADERS})
 
 
-async def delete_value(request: Request, session: RequestSession) -> Response:
+async def delete_value(request: Request, upstream: Upstream) -> Response:
     """Delete a file."""
-    await delete_file(request, session, _key(parameters(request, "key")))
+    await delete_file(request, upstream, _key(parameters(request, "key")))
     return Response(HTTPStatus.OK, {**_HEADERS}, b"deleted")

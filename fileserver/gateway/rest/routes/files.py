@@ -18,7 +18,7 @@ from fileserver.gateway.rest import bodies, instants, kept_attributes
 from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number, refuse_body
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
 from fileserver.gateway.rest.responses import add_type, file_response, headers_of
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.answers import Details, Excerpt, Status
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
@@ -31,15 +31,15 @@ from fileserver.model.versions import REAL_FILES_SINCE
 _PDF: Final = "application/pdf"
 
 
-async def read(request: Request, session: RequestSession) -> Response:
+async def read(request: Request, upstream: Upstream) -> Response:
     """Answer a GET or HEAD."""
     name, given = file_and_parameters(request, "version", "at", "preview")
     if given.get("preview", b"pdf") != b"pdf":
         raise Problem(HTTPStatus.BAD_REQUEST, "preview can only be pdf")
     if "at" in given:
-        response = await _read_at(request, session, name, given)
+        response = await _read_at(request, upstream, name, given)
     else:
-        response = await _read_version(request, session, name, number(given, "version"))
+        response = await _read_version(request, upstream, name, number(given, "version"))
     if "preview" in given:
         # Whatever the content is, only the browser's viewer for PDFs gets it.
         response.headers.pop("Content-Disposition", None)
@@ -47,43 +47,43 @@ async def read(request: Request, session: RequestSession) -> Response:
     return response
 
 
-async def _read_at(request: Request, session: RequestSession, name: bytes, given: Mapping[str, bytes]) -> Response:
+async def _read_at(request: Request, upstream: Upstream, name: bytes, given: Mapping[str, bytes]) -> Response:
     """Read the version that a file had at an instant."""
     conditions_in(request.headers)  # A malformed header is reported even if the state isn't known.
-    past, wanted = instants.Past(session, name, is_prefix=False), number(given, "version")
+    past, wanted = instants.Past(upstream, name, is_prefix=False), number(given, "version")
     instant = await past.instant(given)
     headers = instants.headers_for(instant)
     async with past.explaining():
         try:
-            version = (await session.ask(Info(name, version=At(instant.version)), Details)).file.version
+            version = (await upstream.ask(Info(name, version=At(instant.version)), Details)).file.version
         except NoSuchFileError:
             raise Problem(HTTPStatus.NOT_FOUND, "there was no such file at that instant", headers) from None
         if wanted not in (None, version):
             why = f"the file had version {version} at that instant; leave out either version or at"
             raise Problem(HTTPStatus.NOT_FOUND, why, headers)
-        response = await _read_version(request, session, name, version)
+        response = await _read_version(request, upstream, name, version)
     response.headers |= headers
     return response
 
 
-async def _read_version(request: Request, session: RequestSession, name: bytes, version: int | None) -> Response:
+async def _read_version(request: Request, upstream: Upstream, name: bytes, version: int | None) -> Response:
     if request.method == "GET" and "range" not in request.headers and not has_conditions(request.headers):
-        return await _read_whole(session, name, version)
+        return await _read_whole(upstream, name, version)
     while True:
         try:
-            return await _read_conditionally(request, session, name, version)
+            return await _read_conditionally(request, upstream, name, version)
         except GoneError:  # The file may have changed since its conditions were checked, and that version isn't kept.
             if version is not None:
                 raise
 
 
-async def _read_whole(session: RequestSession, name: bytes, version: int | None) -> Response:
+async def _read_whole(upstream: Upstream, name: bytes, version: int | None) -> Response:
     """Read a small file on the connections that requests share. Read a large one again, as it may have changed."""
-    answer = await session.ask(ReadRange(name, 0, PIECE_BYTES, version, with_details=True), Excerpt)
+    answer = await upstream.ask(ReadRange(name, 0, PIECE_BYTES, version, with_details=True), Excerpt)
     if len(content := bytes_of(answer.content)) == answer.file.size:
         return Response(HTTPStatus.OK, add_type(_headers(answer, version), content, answer.file.attributes), content)
     whole = ReadRange(name, 0, VERSION_MAX, version, with_details=True)
-    return await file_response(session, whole, lambda found: _headers(found, version))
+    return await file_response(upstream, whole, lambda found: _headers(found, version))
 
 
 def _headers(answer: Excerpt, wanted_version: int | None) -> dict[str, str]:
@@ -92,15 +92,15 @@ def _headers(answer: Excerpt, wanted_version: int | None) -> dict[str, str]:
     return headers_of(file.version, file.exptime(answer.clock_us) if wanted_version is None else 0, file.modified_us)
 
 
-async def _read_conditionally(request: Request, session: RequestSession, name: bytes, version: int | None) -> Response:
+async def _read_conditionally(request: Request, upstream: Upstream, name: bytes, version: int | None) -> Response:
     """Look at the file first, and then read what is wanted of that version."""
     conditions = conditions_in(request.headers)
-    beginning = await session.ask(
+    beginning = await upstream.ask(
         ReadRange(name, 0, content_types.BEGINNING_BYTES, version, with_details=True), Excerpt
     )
     file, headers = beginning.file, _headers(beginning, version)
     if conditions.has_dates and version is None:
-        details = await session.ask(Info(name), Details)
+        details = await upstream.ask(Info(name), Details)
         conditions = attrs.evolve(conditions, renamed_us=details.renamed_us_of(file))
     check_unchanged(conditions, file)
     if conditions.known(file, str(file.version)):
@@ -110,7 +110,7 @@ async def _read_conditionally(request: Request, session: RequestSession, name: b
         return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)})
     span = requested_range(request.headers, file, headers["ETag"])
     first, length = span or (0, file.size)
-    response = await file_response(session, ReadRange(name, first, length, file.version), lambda _found: headers)
+    response = await file_response(upstream, ReadRange(name, first, length, file.version), lambda _found: headers)
     if span is not None:
         response.status = HTTPStatus.PARTIAL_CONTENT
         response.headers["Content-Range"] = f"bytes {first}-{first + length - 1}/{file.size}"
@@ -123,10 +123,10 @@ class ClusterVersion:
     def __init__(self) -> None:
         self._known = 1
 
-    async def has_reached(self, version: int, session: RequestSession) -> bool:
+    async def has_reached(self, version: int, upstream: Upstream) -> bool:
         """Return whether requests that need this version can be executed."""
         if self._known < version:
-            current = (await session.ask(GetStatus(), Status)).values.get("cluster_version")
+            current = (await upstream.ask(GetStatus(), Status)).values.get("cluster_version")
             self._known = max(self._known, current if isinstance(current, int) else 1)
         return self._known >= version
 
@@ -143,10 +143,10 @@ class Before:
     attributes: Attributes = ()
 
 
-async def look(request: Request, session: RequestSession, name: bytes, *, may_create: bool = True) -> Before:
+async def look(request: Request, upstream: Upstream, name: bytes, *, may_create: bool = True) -> Before:
     """Look at a file that is to be changed. Raises Problem if the request's conditions aren't met."""
     conditions = conditions_in(request.headers)
-    if (details := await (session.lookup(name) if may_create else session.ask(Info(name), Details))) is None:
+    if (details := await (upstream.lookup(name) if may_create else upstream.ask(Info(name), Details))) is None:
         return Before(None, 0, required_version(conditions, None))
     if conditions.has_dates:
         conditions = attrs.evolve(conditions, renamed_us=details.renamed_us)
@@ -158,68 +158,66 @@ def _changed(reply: Reply, *, existed: bool) -> Response:
     return Response(HTTPStatus.OK if existed else HTTPStatus.CREATED, {"ETag": f'"{expect(int, reply)}"'})
 
 
-async def write(request: Request, session: RequestSession, size_max: int, cluster: ClusterVersion) -> Response:
+async def write(request: Request, upstream: Upstream, size_max: int, cluster: ClusterVersion) -> Response:
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in")
     seconds = expires_in(request, given) or 0
-    session.author = author(request)
+    upstream.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
     kept_attributes.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
-    before = await look(request, session, name)
+    before = await look(request, upstream, name)
     attributes = kept_attributes.after_replacing(name, before.attributes, attributes, request.headers)
-    if attributes and not await cluster.has_reached(REAL_FILES_SINCE, session):
+    if attributes and not await cluster.has_reached(REAL_FILES_SINCE, upstream):
         attributes = ()  # During a rolling upgrade, the file is stored as the last release would store it.
     body = await bodies.receive(request, size_max)
     exists = before.version is not None
     if before.required is not None:
         with existing_file():
             command = Cas(name, body.content, before.required, seconds, attributes)
-            return _changed(await body.send(session, [command]), existed=exists)
+            return _changed(await body.send(upstream, [command]), existed=exists)
     if body.rest is not None:
-        return _changed(await body.send(session, [Write(name, b"", seconds, attributes)]), existed=exists)
+        return _changed(await body.send(upstream, [Write(name, b"", seconds, attributes)]), existed=exists)
     # Of several clients that create a file at the same time, only one is to be told that it is new. That takes a second
     # attempt if the first one finds another state than expected, which is only possible with small content.
     while True:
         try:
             command = Cas(name, body.content, ANY_VERSION if exists else 0, seconds, attributes)
-            return _changed(await session.change(command), existed=exists)
+            return _changed(await upstream.change(command), existed=exists)
         except (VersionError, NoSuchFileError) as error:
             exists = isinstance(error, VersionError)
 
 
-async def append(request: Request, session: RequestSession, size_max: int) -> Response:
+async def append(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Answer a POST."""
     name, given = file_and_parameters(request, "append", "expires_in")
     if "append" not in given:
         raise Problem(HTTPStatus.BAD_REQUEST, "POST needs ?append after the name; use PUT to write a whole file")
     seconds = expires_in(request, given)
-    session.author = author(request)
-    before = await look(request, session, name)
+    upstream.author = author(request)
+    before = await look(request, upstream, name)
     body = await bodies.receive(request, size_max, before.size)
     command = Append(name, body.content, size_max, KEEP_EXPTIME if seconds is None else seconds)
-    return _changed(await _conditionally(session, before.required, command, body), existed=before.version is not None)
+    return _changed(await _conditionally(upstream, before.required, command, body), existed=before.version is not None)
 
 
-async def touch(request: Request, session: RequestSession) -> Response:
+async def touch(request: Request, upstream: Upstream) -> Response:
     """Answer a PATCH, which changes nothing but the expiry."""
     name, given = file_and_parameters(request, "expires_in")
     seconds = expires_in(request, given)
     if seconds is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
     refuse_body(request, "PATCH changes only when a file expires; use PUT or POST for content")
-    before = await look(request, session, name, may_create=False)
-    await _conditionally(session, before.required, Touch(name, seconds), bodies.Body())
+    before = await look(request, upstream, name, may_create=False)
+    await _conditionally(upstream, before.required, Touch(name, seconds), bodies.Body())
     return Response(HTTPStatus.OK, {"ETag": f'"{before.version}"'})
 
 
-async def _conditionally(
-    session: RequestSession, required: int | None, command: Append | Touch, body: bodies.Body
-) -> Reply:
+async def _conditionally(upstream: Upstream, required: int | None, command: Append | Touch, body: bodies.Body) -> Reply:
     """Make a change if the file has the required version, and return the result."""
     if required is None:
-        return await body.send(session, [command])
+        return await body.send(upstream, [command])
     with existing_file():
-        return await body.send(session, [Check(command.name, required), command])
+        return await body.send(upstream, [Check(command.name, required), command])
 
 
 @contextmanager
@@ -231,18 +229,18 @@ def existing_file() -> Iterator[None]:
         raise Problem(HTTPStatus.PRECONDITION_FAILED, "the file was deleted by another client") from None
 
 
-async def delete(request: Request, session: RequestSession) -> Response:
+async def delete(request: Request, upstream: Upstream) -> Response:
     """Answer a DELETE."""
     name, _ = file_and_parameters(request)
-    attributes = await delete_file(request, session, name)
+    attributes = await delete_file(request, upstream, name)
     return Response(HTTPStatus.NO_CONTENT, kept_attributes.mode_headers(name, attributes))
 
 
-async def delete_file(request: Request, session: RequestSession, name: bytes) -> Attributes:
+async def delete_file(request: Request, upstream: Upstream, name: bytes) -> Attributes:
     """Delete a file if the request's conditions are met. If there are any, return the attributes that it had."""
-    session.author = author(request)
+    upstream.author = author(request)
     before = Before(None, 0, None)
     if has_conditions(request.headers):
-        before = await look(request, session, name, may_create=False)
-    await session.change(Delete(name, ANY_VERSION if before.required is None else before.required))
+        before = await look(request, upstream, name, may_create=False)
+    await upstream.change(Delete(name, ANY_VERSION if before.required is None else before.required))
     return before.attributes

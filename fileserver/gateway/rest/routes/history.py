@@ -18,7 +18,7 @@ from fileserver.gateway.rest.arguments import Prefix, checked_name, header_numbe
 from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import content_response, headers_of, json_response
 from fileserver.gateway.rest.routes.lists import Item, change_of
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.event_streams import CONTENT_TYPE
 from fileserver.model.answers import Done, Entry, EventPage, Progress, Watching
 from fileserver.model.files import remaining_seconds
@@ -32,24 +32,24 @@ _COLLECT_SECONDS: Final = 0.05
 """How long to receive changes before a pause. The server sends hundreds at a time, so this is enough for all."""
 
 
-async def read_change(request: Request, session: RequestSession) -> Response:
+async def read_change(request: Request, upstream: Upstream) -> Response:
     """Return what one change wrote or appended."""
     parameters(request)
     version = unquote_to_bytes(request.raw_path).removeprefix(b"/log/")
     if not version or b"/" in version:
         raise nothing_at(path_of_url(request))
-    download = await session.download(ReadEntry(number({"version": version}, "version") or 0))
+    download = await upstream.download(ReadEntry(number({"version": version}, "version") or 0))
     return await content_response(download, headers_of(expect(Entry, download.item).event.version))
 
 
-async def find_replaced(request: Request, session: RequestSession) -> Response:
+async def find_replaced(request: Request, upstream: Upstream) -> Response:
     """Return the version of a file that can still be read although the log no longer has its content, or null."""
     name = checked_name(parameters(request, "path").get("path", b""))
-    details = await session.lookup(name, is_replaced=True)
+    details = await upstream.lookup(name, is_replaced=True)
     return json_response({"version": None if details is None else details.file.version}, "no-cache")
 
 
-async def watch(request: Request, session: RequestSession) -> Response:
+async def watch(request: Request, upstream: Upstream) -> Response:
     """Send changes as server-sent events, beginning after the last one that the client knows."""
     given = parameters(request, "prefix", "after", "pause", "latest")
     last_id, after = header_number(request, "Last-Event-ID"), number(given, "after")
@@ -57,14 +57,14 @@ async def watch(request: Request, session: RequestSession) -> Response:
         after = last_id  # A browser that connects again repeats the query as it was.
     prefix = Prefix.parse(given)
     pause_seconds, latest = number(given, "pause") or 0, number(given, "latest") or 0
-    download = await session.download(Watch(after, prefix.stem, with_content=False))
+    download = await upstream.download(Watch(after, prefix.stem, with_content=False))
     # Proxies would hold events back while they compress or buffer the stream.
     headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no", "Content-Type": CONTENT_TYPE}
-    return Response(HTTPStatus.OK, headers, _events(session, download, prefix, pause_seconds, latest))
+    return Response(HTTPStatus.OK, headers, _events(upstream, download, prefix, pause_seconds, latest))
 
 
 async def _events(
-    session: RequestSession, watch: Download, prefix: Prefix, pause_seconds: int, latest: int
+    upstream: Upstream, watch: Download, prefix: Prefix, pause_seconds: int, latest: int
 ) -> AsyncGenerator[bytes, None]:
     """Yield changes until the client or the server has gone. Clients continue by themselves after the last id.
 
@@ -103,10 +103,10 @@ async def _events(
                     yield b": paused\n"
                 await asyncio.sleep(left_seconds)
                 after = changes[-1]["version"]
-                if latest and (skipped := await _newest_version(session) - latest - after) > 0:
+                if latest and (skipped := await _newest_version(upstream) - latest - after) > 0:
                     after += skipped
                     yield _skipped(after, skipped)
-                watch = await session.download(Watch(after, prefix.stem, with_content=False))
+                watch = await upstream.download(Watch(after, prefix.stem, with_content=False))
 
 
 async def _collect(watch: Download) -> list[Item]:
@@ -129,8 +129,8 @@ async def _unwatch(watch: Download) -> list[Item]:
     return changes
 
 
-async def _newest_version(session: RequestSession) -> int:
-    watch = await session.download(Watch(with_content=False))
+async def _newest_version(upstream: Upstream) -> int:
+    watch = await upstream.download(Watch(with_content=False))
     version = expect(Watching, watch.item).after
     await _unwatch(watch)
     return version

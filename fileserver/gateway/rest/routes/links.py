@@ -9,11 +9,11 @@ from fileserver.client.links import make_link
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, refuse_body
 from fileserver.gateway.rest.responses import json_response
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.model.s3.links import Endpoint
 
 
-async def share(request: Request, session: RequestSession) -> Response:
+async def share(request: Request, upstream: Upstream) -> Response:
     """Answer a POST. It isn't a GET, because it can give the user a key."""
     name, given = file_and_parameters(request, "expires_in", "endpoint", route=b"/share/")
     refuse_body(request, "a link takes no content; put expires_in and endpoint into the URL")
@@ -22,6 +22,6 @@ async def share(request: Request, session: RequestSession) -> Response:
     endpoint, host = given.get("endpoint", b"").decode("utf-8", "replace") or None, "localhost"
     with suppress(ValueError):
         host = Endpoint.parse(f"http://{request.headers.get('host', '')}").address.host
-    session.author = author(request)
-    url = await make_link(session.call, name, seconds, endpoint, host)
+    upstream.author = author(request)
+    url = await make_link(upstream.call, name, seconds, endpoint, host)
     return json_response({"url": url, "expires_in": seconds}, "no-store")

@@ -13,7 +13,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
 from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.routes.archives import zip_response
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
@@ -92,12 +92,12 @@ class _Page:
         }
 
 
-async def list_files(request: Request, session: RequestSession) -> Response:
+async def list_files(request: Request, upstream: Upstream) -> Response:
     """List files by path. ``after`` and ``next`` are names, since programs for release 0.2.0 pass those."""
     given = parameters(request, "prefix", "after", "limit", "delimiter", "format", "at", "skip_unknown")
     form, delimiter, limit = given.get("format"), given.get("delimiter"), number(given, "limit")
     if form == b"zip":
-        return await zip_response(request, session)
+        return await zip_response(request, upstream)
     if form and form != b"json":
         raise Problem(HTTPStatus.BAD_REQUEST, f"format must be json or zip; it is {form.decode('utf-8', 'replace')!r}")
     if delimiter and delimiter != b"/":
@@ -106,22 +106,22 @@ async def list_files(request: Request, session: RequestSession) -> Response:
     page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, [] if delimiter else None)
     partly = skips_unknown(given)
     if "at" in given:
-        past = Past(session, page.prefix.stem)
+        past = Past(upstream, page.prefix.stem)
         found = await past.find(given, partly=partly)
         page.instant, page.unknown = found.instant, (found.unknown or Unknown()) if partly else None
         async with past.explaining():
-            download = await session.download(page.query())
+            download = await upstream.download(page.query())
     else:
-        download = await session.download(page.query())
+        download = await upstream.download(page.query())
     return _response(download.pages(FilePage), "files", page.take, page.end)
 
 
-async def list_changes(request: Request, session: RequestSession) -> Response:
+async def list_changes(request: Request, upstream: Upstream) -> Response:
     """List changes, oldest first."""
     given = parameters(request, "from", "to", "prefix", "client")
     first, last = number(given, "from"), number(given, "to")
     prefix, client = Prefix.parse(given), stored_name(given.get("client", b""))
-    pages = (await session.download(Log(first or 0, last or 0, prefix.stem))).pages(EventPage)
+    pages = (await upstream.download(Log(first or 0, last or 0, prefix.stem))).pages(EventPage)
 
     def changes(page: EventPage) -> list[Item]:
         wanted = [each for each in page.events if prefix.selects(each.name) and client in (b"", each.client)]

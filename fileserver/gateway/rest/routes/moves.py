@@ -9,28 +9,28 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import author, checked_name, destination, file_and_parameters, may_overwrite
 from fileserver.gateway.rest.routes import folders
 from fileserver.gateway.rest.routes.files import look
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.commands import ANY_VERSION, Check, Copy, Proposal, Rename
 from fileserver.model.files import Name
 
 
-async def move(request: Request, session: RequestSession) -> Response:
+async def move(request: Request, upstream: Upstream) -> Response:
     """Rename a file, or a folder if the path ends in a slash."""
     name, target = _names(request)
-    session.author = author(request)
+    upstream.author = author(request)
     if name.endswith(b"/"):
-        return await folders.move(request, session, name, target)
-    return await _transfer(request, session, Rename(name, target))
+        return await folders.move(request, upstream, name, target)
+    return await _transfer(request, upstream, Rename(name, target))
 
 
-async def copy(request: Request, session: RequestSession) -> Response:
+async def copy(request: Request, upstream: Upstream) -> Response:
     """Copy a file."""
     name, target = _names(request)
     if name.endswith(b"/"):
         raise Problem(HTTPStatus.BAD_REQUEST, "COPY takes one file; copy the files of a folder, or use bin/fs cp -r")
-    session.author = author(request)
-    return await _transfer(request, session, Copy(name, target))
+    upstream.author = author(request)
+    return await _transfer(request, upstream, Copy(name, target))
 
 
 def _names(request: Request) -> tuple[Name, Name]:
@@ -43,12 +43,12 @@ def _names(request: Request) -> tuple[Name, Name]:
     return name, target
 
 
-async def _transfer(request: Request, session: RequestSession, command: Rename | Copy) -> Response:
+async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy) -> Response:
     """Look at both files, and execute the command in a transaction that checks what was seen."""
     overwrites = may_overwrite(request)
     while True:
-        required = (await look(request, session, command.name, may_create=False)).required
-        existed = await session.lookup(command.target) is not None
+        required = (await look(request, upstream, command.name, may_create=False)).required
+        existed = await upstream.lookup(command.target) is not None
         if existed and not overwrites:
             raise Problem(HTTPStatus.PRECONDITION_FAILED, "the destination exists, and Overwrite is F")
         checks = (
@@ -56,7 +56,7 @@ async def _transfer(request: Request, session: RequestSession, command: Rename |
             Check(command.target, ANY_VERSION if existed else 0),
         )
         try:
-            version = await session.ask(Proposal((*checks, command), is_transaction=True), int)
+            version = await upstream.ask(Proposal((*checks, command), is_transaction=True), int)
         except (VersionError, NoSuchFileError):
             continue  # Another client was faster. Looking again tells which condition fails, if any.
         # The result is the transaction's last version, and renaming ends by deleting the source.

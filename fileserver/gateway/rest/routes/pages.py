@@ -23,7 +23,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import json_response
-from fileserver.gateway.sessions import STATUS_SECONDS, Identity, RequestSession, Sessions, ask_status
+from fileserver.gateway.upstreams import STATUS_SECONDS, Principal, Upstream, Upstreams, ask_status
 from fileserver.host.responses import SANDBOX
 
 _FOLDER: Final = Path(__file__).parents[2] / "page"
@@ -55,7 +55,7 @@ class Page:
             f"<{folder}/{name}>; rel=modulepreload" for name in files if name.endswith(".js")
         )
 
-    async def index(self, _request: Request, _session: RequestSession) -> Response:
+    async def index(self, _request: Request, _upstream: Upstream) -> Response:
         """Answer ``GET /``."""
         headers = {
             "Content-Type": _TYPES["html"],
@@ -66,7 +66,7 @@ class Page:
         }
         return Response(HTTPStatus.OK, headers, self._start, _CONTENT_SECURITY_POLICY)
 
-    async def file(self, request: Request, _session: RequestSession) -> Response:
+    async def file(self, request: Request, _upstream: Upstream) -> Response:
         """Answer ``GET /page/...``."""
         if (path := path_of_url(request)) not in self._files:
             raise nothing_at(path)
@@ -84,7 +84,7 @@ class ClusterStates:
 
     _config: ClusterConfig
     _server_id: int
-    _own: Sessions
+    _own: Upstreams
     _tls: SSLContext | None
     _members: list[dict[str, Any]] = attrs.field(factory=list, init=False)
     """The members in this server's latest status."""
@@ -98,7 +98,7 @@ class ClusterStates:
             for server in self._config.servers
         ]
 
-    async def respond(self, _request: Request, _session: RequestSession) -> Response:
+    async def respond(self, _request: Request, _upstream: Upstream) -> Response:
         """Answer ``GET /cluster``."""
         if self._question is None or self._question.done():
             self._question = asyncio.create_task(self._ask_all())
@@ -112,8 +112,8 @@ class ClusterStates:
         return json_response(content, "no-store")
 
     async def _ask_all(self) -> list[dict[str, Any]]:
-        with self._own.open(Identity()) as session:
-            own = await ask_status(session)
+        with self._own.open(Principal()) as upstream:
+            own = await ask_status(upstream)
         if own["status"] is not None:
             self._members = own["status"]["servers"]
         others = [member for member in self._members if member["id"] != self._server_id]

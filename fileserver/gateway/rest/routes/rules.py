@@ -15,7 +15,7 @@ from fileserver.gateway.rest.arguments import Prefix, author, checked_name, numb
 from fileserver.gateway.rest.instants import describe
 from fileserver.gateway.rest.preconditions import refuse_conditions
 from fileserver.gateway.rest.responses import json_response
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.answers import Users
 from fileserver.model.commands import SetRule
@@ -30,12 +30,12 @@ VERSIONS_MAX: Final = 10**9
 _is_decimal: Final = re.compile(rb"(\d+(\.\d+)?|\.\d+)([eE][-+]?\d+)?").fullmatch
 
 
-async def list_rules(request: Request, session: RequestSession) -> Response:
+async def list_rules(request: Request, upstream: Upstream) -> Response:
     """List the rules that apply to any file with a prefix."""
     prefix = Prefix.parse(parameters(request, "prefix"))
-    rules = rule_set_in(await session.call(ListRules(prefix.stem))).rules
+    rules = rule_set_in(await upstream.call(ListRules(prefix.stem))).rules
     own = [rule for rule in rules if prefix.selects(rule.prefix) or prefix.path.startswith(path_of(rule.prefix))]
-    is_admin = await _is_admin(session, name_of(prefix.path))
+    is_admin = await _is_admin(upstream, name_of(prefix.path))
     return json_response({"rules": [_item(rule, prefix) for rule in own], "is_admin": is_admin}, "no-cache")
 
 
@@ -52,37 +52,37 @@ def _item(rule: KeepRule, prefix: Prefix) -> dict[str, Any]:
     }
 
 
-async def _is_admin(session: RequestSession, prefix: Name) -> bool:
+async def _is_admin(upstream: Upstream, prefix: Name) -> bool:
     """Return whether the sender is an admin of a prefix. It sees only users whose permissions it has itself."""
     try:
-        users = (await session.ask(ListUsers(), Users)).users
+        users = (await upstream.ask(ListUsers(), Users)).users
     except DeniedError:
         return False
     permissions = (each for user in users for each in user.permissions)
     return not users or any(level == ADMIN and prefix.startswith(granted) for level, granted in permissions)
 
 
-async def set_rule(request: Request, session: RequestSession) -> Response:
+async def set_rule(request: Request, upstream: Upstream) -> Response:
     """Add or replace a rule. A limit that is left out doesn't apply."""
     given = parameters(request, "prefix", "days", "versions")
     refuse_body(request, "a rule takes no content; put prefix, days and versions into the URL")
     if (versions := number(given, "versions") or 0) > VERSIONS_MAX:
         raise Problem(HTTPStatus.BAD_REQUEST, f"versions is more than {VERSIONS_MAX}; leave it out for no limit")
-    return await _change(request, session, SetRule(_prefix(given), RuleState.KEEPING, _age_us(given), versions))
+    return await _change(request, upstream, SetRule(_prefix(given), RuleState.KEEPING, _age_us(given), versions))
 
 
-async def end_rule(request: Request, session: RequestSession) -> Response:
+async def end_rule(request: Request, upstream: Upstream) -> Response:
     """End a rule. Its versions stay."""
     try:
-        return await _change(request, session, SetRule(_prefix(parameters(request, "prefix")), RuleState.ENDED))
+        return await _change(request, upstream, SetRule(_prefix(parameters(request, "prefix")), RuleState.ENDED))
     except NoSuchFileError:
         raise Problem(HTTPStatus.NOT_FOUND, "no rule has exactly this prefix; GET /rules lists them") from None
 
 
-async def _change(request: Request, session: RequestSession, command: SetRule) -> Response:
+async def _change(request: Request, upstream: Upstream, command: SetRule) -> Response:
     refuse_conditions(request.headers)
-    session.author = author(request)
-    await session.change(command)
+    upstream.author = author(request)
+    await upstream.change(command)
     return Response(HTTPStatus.NO_CONTENT, {})
 
 

@@ -30,7 +30,7 @@ from fileserver.gateway.rest.instants import Past, describe, describe_unknown, s
 from fileserver.gateway.rest.preconditions import has_conditions, refuse_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
-from fileserver.gateway.sessions import RequestSession
+from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
 from fileserver.model.commands import ANY_VERSION, Check, Purge, Revert
 from fileserver.model.files import VERSION_MAX, Name
@@ -42,26 +42,26 @@ from fileserver.protocol.details import encode_version
 LISTED_MAX: Final = 1000
 
 
-async def list_versions(request: Request, session: RequestSession) -> Response:
+async def list_versions(request: Request, upstream: Upstream) -> Response:
     """List the versions of a file, newest first."""
     name, given = file_and_parameters(request, "before", "limit", route=b"/versions/")
     before, limit = number(given, "before"), _limit(given)
     try:
         found = versions_in(
-            await session.call(ListVersions(name, limit + 1, VERSION_MAX if before is None else before))
+            await upstream.call(ListVersions(name, limit + 1, VERSION_MAX if before is None else before))
         )
     except NoSuchFileError:
         found = []
     return _page("versions", found[:limit], found[limit - 1].file.version if len(found) > limit else None)
 
 
-async def list_deleted(request: Request, session: RequestSession) -> Response:
+async def list_deleted(request: Request, upstream: Upstream) -> Response:
     """List the newest kept version of each file that doesn't exist, by path."""
     given = parameters(request, "prefix", "after", "limit")
     prefix, limit, after = Prefix.parse(given), _limit(given), compared_path(stored_name(given.get("after", b"")))
     # `after` itself may be in the list, and one more entry tells whether there is a next page.
     query = ListAllVersions(limit + 2, only_deleted=True, prefix=prefix.stem, start=name_of(max(prefix.path, after)))
-    listed = versions_in(await session.call(query))
+    listed = versions_in(await upstream.call(query))
     found = [each for each in listed if path_of(each.name) > after and prefix.selects(each.name)]
     return _page("files", found[:limit], found[limit - 1].name.decode() if len(found) > limit else None)
 
@@ -76,38 +76,38 @@ def _page(key: str, versions: list[Version], following: int | str | None) -> Res
     return json_response({key: items, "next": following}, "no-cache")
 
 
-async def revert_file(request: Request, session: RequestSession) -> Response:
+async def revert_file(request: Request, upstream: Upstream) -> Response:
     """Give a file the content and attributes of a kept version."""
     name, given = file_and_parameters(request, "version", route=b"/revert/")
     if (version := number(given, "version")) is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
     refuse_body(request, "a revert takes no content; use PUT /files/<path> to write a file")
-    session.author = author(request)
-    required = (await look(request, session, name)).required if has_conditions(request.headers) else None
+    upstream.author = author(request)
+    required = (await look(request, upstream, name)).required if has_conditions(request.headers) else None
     checks = [] if required is None else [Check(name, required)]
     try:
-        reverted = expect(int, await session.change(*checks, Revert(name, version)))
+        reverted = expect(int, await upstream.change(*checks, Revert(name, version)))
     except NoSuchFileError:
         if checks:
-            await look(request, session, name)  # If the file has just been deleted, it is the condition that fails.
+            await look(request, upstream, name)  # If the file has just been deleted, it is the condition that fails.
         why = f"version {version} of this file isn't kept; if /files/<path>?version={version} has it, write it again"
         raise Problem(HTTPStatus.NOT_FOUND, why) from None
     return Response(HTTPStatus.NO_CONTENT, {"ETag": f'"{reverted}"'})
 
 
-async def revert_folder(request: Request, session: RequestSession) -> Response:
+async def revert_folder(request: Request, upstream: Upstream) -> Response:
     """Make a folder what it was at an instant, except for excluded or skipped files."""
     given = parameters(request, "prefix", "at", "skip_unknown", "exclude")
     folder = b"" if given.get("prefix") == b"" else _folder(given)
     refuse_conditions(request.headers)
     refuse_body(request, "a revert takes no content; put prefix and at into the URL")
-    session.author = author(request)
-    past = Past(session, folder)
+    upstream.author = author(request)
+    past = Past(upstream, folder)
     skips, exclude = skips_unknown(given), given.get("exclude", b"").decode(errors="replace")
     instant, before = (await past.find(given, partly=skips or bool(exclude))).instant, await past.latest()
     async with past.explaining():
         try:
-            count, unknown = await revert_all(session, folder, instant.version, exclude, skips_unknown=skips)
+            count, unknown = await revert_all(upstream, folder, instant.version, exclude, skips_unknown=skips)
         except ClientError:
             raise
         except ValueError as error:
@@ -116,26 +116,26 @@ async def revert_folder(request: Request, session: RequestSession) -> Response:
     return json_response(result | describe_unknown(unknown), "no-store")
 
 
-async def purge_file(request: Request, session: RequestSession) -> Response:
+async def purge_file(request: Request, upstream: Upstream) -> Response:
     """Remove one kept version of a file, or all of them."""
     name, given = file_and_parameters(request, "version", route=b"/versions/")
     # Nothing brings these versions back, so an empty or missing parameter must not mean all of them.
     version = ANY_VERSION if given.get("version") == b"all" else number(given, "version")
     if version is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "say what to purge: version=<number>, or version=all")
-    return await _purge(request, session, Purge(name, version))
+    return await _purge(request, upstream, Purge(name, version))
 
 
-async def purge_folder(request: Request, session: RequestSession) -> Response:
+async def purge_folder(request: Request, upstream: Upstream) -> Response:
     """Remove all kept versions in a folder."""
-    return await _purge(request, session, Purge(_folder(parameters(request, "prefix")), is_prefix=True))
+    return await _purge(request, upstream, Purge(_folder(parameters(request, "prefix")), is_prefix=True))
 
 
-async def _purge(request: Request, session: RequestSession, command: Purge) -> Response:
+async def _purge(request: Request, upstream: Upstream, command: Purge) -> Response:
     if has_conditions(request.headers):
         raise Problem(HTTPStatus.BAD_REQUEST, "purging takes no conditions; leave out the If- headers")
-    session.author = author(request)
-    total = await purge_fully(command, session.call, session.change)
+    upstream.author = author(request)
+    total = await purge_fully(command, upstream.call, upstream.change)
     return Response(HTTPStatus.NO_CONTENT, {"Version-Count": str(total)})
 
 

@@ -110,7 +110,7 @@ async def _creation_date_us(call: S3Call, marker: Name) -> int:
     files = await call.files(ListFiles(marker, limit=1, with_details=True))
     if files:
         return files[0][1].modified_us
-    kept = versions_in(await call.sender.session.call(ListAllVersions(LISTED_MAX, prefix=marker, start=marker)))
+    kept = versions_in(await call.sender.upstream.call(ListAllVersions(LISTED_MAX, prefix=marker, start=marker)))
     return min((each.file.modified_us for each in kept), default=time.time_ns() // 1000)
 
 
@@ -142,7 +142,7 @@ def _exists_already(call: S3Call) -> S3Error:
 
 async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
     """Give a bucket that doesn't exist yet its first settings, instead of those that ``rm -r`` may have left."""
-    marker, session = call.target.marker, call.sender.session
+    marker, upstream = call.target.marker, call.sender.upstream
     ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
     documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
     new = BucketSettings({name: text for name, text in documents.items() if text})
@@ -152,15 +152,15 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
         lifecycle = (await call.rules(call.target)).lifecycle
         if not (old or lifecycle or new):
             return
-        await session.call(MayWrite(marker))
+        await upstream.call(MayWrite(marker))
         if await call.files(ListFiles(marker, limit=1)) or await call.outlasts_its_files(call.target):
             if stored_tags:
                 raise _exists_already(call)
             return
         try:
             if lifecycle:
-                await session.change(SetLifecycle(marker, b""))
-            await session.change(SetBucket(marker, old.checksum, new.encoded))
+                await upstream.change(SetLifecycle(marker, b""))
+            await upstream.change(SetBucket(marker, old.checksum, new.encoded))
         except VersionError:
             continue
         except BadRequestError as error:
@@ -180,17 +180,17 @@ async def head_bucket(call: S3Call) -> Response:
 
 async def delete_bucket(call: S3Call) -> Response:
     """Answer DeleteBucket. A marker that somebody has written content to isn't deleted."""
-    name, session = call.target.marker, call.sender.session
+    name, upstream = call.target.marker, call.sender.upstream
     marker, settings = await asyncio.gather(call.lookup(name), call.settings())
     if settings:
-        await session.call(GetBucket(name))  # Only admins may ask this, and only they can remove the settings.
+        await upstream.call(GetBucket(name))  # Only admins may ask this, and only they can remove the settings.
     if rules := await call.rules(call.target):
         await _delete_with_rules(call, marker, rules)
     else:
         await _delete_marker(call, marker)
     with suppress(ClientError):  # The bucket is gone in any case, and creating it tries this again.
         if settings:  # This comes last, so that a bucket that isn't empty stays public throughout.
-            await session.change(SetBucket(name, settings.checksum, NO_SETTINGS.encoded))
+            await upstream.change(SetBucket(name, settings.checksum, NO_SETTINGS.encoded))
         await _discard_uploads(call)
     return Response(204)
 
@@ -220,7 +220,7 @@ async def _delete_marker(call: S3Call, marker: File | None) -> None:
 
 async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRules) -> None:
     """Delete a bucket that has no versions, and its own rules, which a new bucket of this name must not inherit."""
-    name, session = call.target.marker, call.sender.session
+    name, upstream = call.target.marker, call.sender.upstream
     if await call.has_versions(name):
         raise _not_empty(call, ". Delete all versions and delete markers first.")
     if marker is None:
@@ -228,35 +228,35 @@ async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRul
     own = [rule for prefix, rule in rules.by_prefix.items() if prefix.startswith(name)]
     if own or rules.lifecycle:
         # This comes first because it needs an admin, and because leftover rules would delete a new bucket's objects.
-        await session.change(SetLifecycle(name, b""))
+        await upstream.change(SetLifecycle(name, b""))
     try:
         await _delete_marker(call, marker)
     except (S3Error, BadRequestError, NotAppliedError) as error:
         is_gone = isinstance(error, S3Error) and error.code == "NoSuchBucket"
         if rules.lifecycle and not is_gone:
-            await session.change(SetLifecycle(name, encode_lifecycle(rules.lifecycle)))
+            await upstream.change(SetLifecycle(name, encode_lifecycle(rules.lifecycle)))
         raise
     with suppress(ClientError):  # The bucket is gone in any case, and a leftover rule only keeps too much.
         while own and await _purge_empty_versions(call):
             pass
         for rule in sorted(own, reverse=True):  # A rule can't disappear before those within it.
             if rule.state is not RuleState.ENDED:
-                await session.change(SetRule(rule.prefix, RuleState.ENDED))
+                await upstream.change(SetRule(rule.prefix, RuleState.ENDED))
 
 
 async def _purge_empty_versions(call: S3Call) -> bool:
     """Remove the oldest versions of the bucket's marker unless any has content. Return whether more may be left."""
-    name, session = call.target.marker, call.sender.session
+    name, upstream = call.target.marker, call.sender.upstream
     if any(
-        each.file.size for each in versions_in(await session.call(ListVersions(name))) if each.kind is VersionKind.KEPT
+        each.file.size for each in versions_in(await upstream.call(ListVersions(name))) if each.kind is VersionKind.KEPT
     ):
         return False
-    return await session.change(Purge(name)) == PURGED_AT_ONCE
+    return await upstream.change(Purge(name)) == PURGED_AT_ONCE
 
 
 async def _discard_uploads(call: S3Call) -> None:
     """Abort the multipart uploads that a deleted bucket has left. Raises VersionError if the bucket exists."""
-    marker, session = call.target.marker, call.sender.session
-    while uploads := expect(UploadList, await session.call(ListUploads(LISTED_MAX, marker))).uploads:
+    marker, upstream = call.target.marker, call.sender.upstream
+    while uploads := expect(UploadList, await upstream.call(ListUploads(LISTED_MAX, marker))).uploads:
         await call.commit(CheckPrefix(marker, has_files=False))  # After the listing, so that none is a new bucket's.
-        await asyncio.gather(*(session.call(Proposal((AbortUpload(each.name, each.id),))) for each in uploads))
+        await asyncio.gather(*(upstream.call(Proposal((AbortUpload(each.name, each.id),))) for each in uploads))

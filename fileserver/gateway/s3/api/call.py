@@ -122,7 +122,7 @@ class S3Call:
 
     def settings(self) -> Awaitable[BucketSettings]:
         """Return the present settings of the target's bucket, whatever the sender may do. Show them only to admins."""
-        return self.sender.session.ask(GetBucket(self.target.marker, is_for_gateway=True), BucketSettings)
+        return self.sender.upstream.ask(GetBucket(self.target.marker, is_for_gateway=True), BucketSettings)
 
     def target_url(self) -> str:
         """Return the URL of the target, at the host that the request names."""
@@ -132,11 +132,11 @@ class S3Call:
 
     def commit(self, *commands: Command) -> Awaitable[Reply]:
         """Execute commands as a transaction."""
-        return self.sender.session.call(Proposal(commands, is_transaction=True))
+        return self.sender.upstream.call(Proposal(commands, is_transaction=True))
 
     async def lookup(self, name: Name) -> File | None:
         """Return a file without its content; None if it doesn't exist."""
-        details = await self.sender.session.lookup(name)
+        details = await self.sender.upstream.lookup(name)
         return None if details is None else details.file
 
     async def require_object(self, location: Location) -> File:
@@ -149,14 +149,14 @@ class S3Call:
 
     async def files(self, query: ListFiles) -> list[tuple[Name, File]]:
         """Return a listing."""
-        return files_in(await self.sender.session.call(query))
+        return files_in(await self.sender.upstream.call(query))
 
     async def require_bucket(self, location: Location) -> None:
         """Raise NoSuchBucket if the user can see that a bucket doesn't exist."""
         if not location.bucket or await self.files(ListFiles(location.marker, limit=1)):
             return
         try:
-            await self.sender.session.call(Stat(location.marker))
+            await self.sender.upstream.call(Stat(location.marker))
         except NoSuchFileError:
             if not await self.outlasts_its_files(location):
                 raise location.no_such_bucket() from None
@@ -165,7 +165,7 @@ class S3Call:
 
     async def require_reader(self) -> None:
         """Raise DeniedError unless the user may read some of the target's bucket without the help of its policy."""
-        await self.sender.session.call(ListUploads(1, self.target.marker))  # No policy allows this query.
+        await self.sender.upstream.call(ListUploads(1, self.target.marker))  # No policy allows this query.
 
     async def require_readable_bucket(self) -> None:
         """Raise the errors of `require_reader` and `require_bucket` for the target."""
@@ -175,7 +175,7 @@ class S3Call:
     async def has_versions(self, marker: Name) -> bool:
         """Return whether a bucket has any object, kept version or delete marker, apart from those of its own marker."""
         query = ListAllVersions(1, prefix=marker, start=marker, before=1)
-        return bool(versions_in(await self.sender.session.call(query)))
+        return bool(versions_in(await self.sender.upstream.call(query)))
 
     async def outlasts_its_files(self, location: Location) -> bool:
         """Return whether a bucket has its own rule and versions, so that it exists even after ``rm -r``."""
@@ -208,7 +208,7 @@ class S3Call:
             raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
         size = request.headers.get("x-amz-decoded-content-length", request.headers.get("content-length"))
         if size is None and not request.has_arrived:  # Only those who may write can make the server wait for a chunk.
-            await self.sender.session.call(MayWrite(self.target.name))
+            await self.sender.upstream.call(MayWrite(self.target.name))
         if await request.receive() if size is None else size.strip("0"):
             raise S3Error("InvalidRequest", "A copy can't have a body. Leave out either the body or x-amz-copy-source.")
 

@@ -78,7 +78,7 @@ class Conditions(http.Conditions):
             return self
         if version is not None:
             return attrs.evolve(self, renamed_us=version.renamed_us)
-        details = await call.sender.session.lookup(name)  # The object may just have been deleted.
+        details = await call.sender.upstream.lookup(name)  # The object may just have been deleted.
         return attrs.evolve(self, renamed_us=DATE_US_MAX if details is None else details.renamed_us_of(file))
 
     def check(self, file: File, prefix: str = "") -> None:

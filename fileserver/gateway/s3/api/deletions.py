@@ -195,7 +195,7 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
             deletion.conditions = await deletion.conditions.for_object(call, name, version.file, version)
         deletion.check(version.dated_file)
     with suppress(NoSuchFileError):  # A missing version is no error, but only an admin is told that it is gone.
-        await call.sender.session.change(DeleteVersion(name, VERSION_MAX if version is None else version.id))
+        await call.sender.upstream.change(DeleteVersion(name, VERSION_MAX if version is None else version.id))
     if version is not None and version.is_deletion:
         deletion.marker_id = deletion.version_id
 
@@ -312,11 +312,11 @@ async def _record_failure(deletion: _Deletion, attempt: Awaitable[None]) -> None
 
 def _report(element: Element, deletion: _Deletion) -> str:
     error, marker_id = deletion.error, deletion.marker_id
-    identity = xml.field("Key", element.findtext("Key")) + xml.field("VersionId", element.findtext("VersionId"))
+    fields = xml.field("Key", element.findtext("Key")) + xml.field("VersionId", element.findtext("VersionId"))
     if error is None:
         if marker_id is not None:
-            identity += xml.field("DeleteMarker", True) + xml.field(
+            fields += xml.field("DeleteMarker", True) + xml.field(
                 "DeleteMarkerVersionId", versions.format_id(marker_id)
             )
-        return xml.element("Deleted", identity)
-    return xml.element("Error", identity, xml.field("Code", error.code), xml.field("Message", error.message))
+        return xml.element("Deleted", fields)
+    return xml.element("Error", fields, xml.field("Code", error.code), xml.field("Message", error.message))

@@ -43,12 +43,12 @@ async def get_object(call: S3Call) -> Response:
 
 async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerpt, Version | None]:
     """Read from the version that the request names. The `Version` is None if it has no use."""
-    target, session = call.target, call.sender.session
+    target, upstream = call.target, call.sender.upstream
     if call.query and (wanted := versions.requested_id(call)) is not None:
         named = await versions.require_version(call, target, wanted)
-        return await session.ask(ReadRange(target.name, start, length, named.file.version, True), Excerpt), named
+        return await upstream.ask(ReadRange(target.name, start, length, named.file.version, True), Excerpt), named
     try:
-        excerpt = expect(Excerpt, await session.call(ReadRange(target.name, start, length, None, True)))
+        excerpt = expect(Excerpt, await upstream.call(ReadRange(target.name, start, length, None, True)))
     except NoSuchFileError:
         raise await versions.missing_object(call, target) from None
     except DeniedError:
@@ -102,13 +102,13 @@ async def _get(call: S3Call) -> Response:
         beginning = bytes_of(excerpt.content)[:size] if first == start else b""
         rest = ReadRange(target.name, first + len(beginning), size - len(beginning), file.version)
         # Once the download has begun, the server keeps the content, even if the file is replaced.
-        response.body, session = beginning, call.sender.session
+        response.body, upstream = beginning, call.sender.upstream
         if rest.length:
             try:
-                download = await session.download(rest)
+                download = await upstream.download(rest)
             except DeniedError as error:  # A version stops being public when it is replaced.
                 raise NoSuchFileError from error
-            response.body = file_content(session, download, rest.name, rest.start, beginning)
+            response.body = file_content(upstream, download, rest.name, rest.start, beginning)
     return response
 
 

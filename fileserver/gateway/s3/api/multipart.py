@@ -93,7 +93,7 @@ async def _call_for_upload(call: S3Call, request_for: Callable[[bytes], Request]
         with _requiring_upload(call):
             if not is_upload_id(upload_id := call.query["uploadId"].encode()):
                 raise _no_such_upload(call)
-            return await call.sender.session.call(request_for(upload_id))
+            return await call.sender.upstream.call(request_for(upload_id))
     except S3Error:
         await call.require_bucket(call.target)
         raise
@@ -154,7 +154,7 @@ async def create_upload(call: S3Call) -> Response:
         response.headers |= {_ALGORITHM_HEADER: scheme.algorithm.upper(), _TYPE_HEADER: scheme.type}
     with suppress(ClientError):  # The upload has begun, so the request must not fail any more.
         if (await call.rules(target)).lifecycle:
-            begun = await call.sender.session.ask(ListParts(target.name, upload_id.encode(), 0, 0), PartList)
+            begun = await call.sender.upstream.ask(ListParts(target.name, upload_id.encode(), 0, 0), PartList)
             response.headers |= await versions.abort_headers(call, begun.upload.began_us)
     return response
 
@@ -221,7 +221,7 @@ async def copy_part(call: S3Call) -> Response:
             attributes = _part_attributes(*await digests_of(call, query, scheme.algorithm if scheme else None))
             place = upload.name, upload.id, part_number
             copy = CopyPart(source.name, file.version, start, length, *place, size_max, attributes)
-            await call.sender.session.call(Proposal((copy,)))
+            await call.sender.upstream.call(Proposal((copy,)))
             part = (await find_upload(call, 1, part_number - 1)).parts[part_number]
             response = xml_response(
                 "CopyPartResult",

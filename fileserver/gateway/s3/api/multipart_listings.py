@@ -113,7 +113,7 @@ async def _entries(
             return
         after = id_marker.encode() if group is None else b""
         query = ListUploads(LISTED_MAX, name_of(stem_of(whole_prefix)), start_name(folder + start), after)
-        uploads = expect(UploadList, await call.sender.session.call(query)).uploads
+        uploads = expect(UploadList, await call.sender.upstream.call(query)).uploads
         for upload in uploads:
             marker, id_marker = path_of(upload.name).decode("utf-8", "replace")[len(folder) :], upload.id.decode()
             previous, group = group, common_prefix(marker, prefix, delimiter)

@@ -140,12 +140,12 @@ async def _commit_unless_retagged(call: S3Call, source: Name, file: File, comman
 
 async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> tuple[bytes, tuple[str, str] | None]:
     """Return the MD5 and the checksum of a range. Raises NoSuchFileError if that version can't be read any more."""
-    await call.sender.session.call(MayWrite(call.target.name))  # Don't hash gigabytes for a copy that will be denied.
+    await call.sender.upstream.call(MayWrite(call.target.name))  # Don't hash gigabytes for a copy that will be denied.
     verifier = BodyVerifier({}, None, query.length)
     if algorithm is not None:
         verifier.ensure_checksum(algorithm)
     try:
-        download = await call.sender.session.download(query)
+        download = await call.sender.upstream.download(query)
     except GoneError as error:
         raise NoSuchFileError from error
     with download:

@@ -76,7 +76,7 @@ async def _read_page(call: S3Call, listing: Listing, after: str, before: int) ->
         start=start_name(folder + start),
         before=before if start == after else VERSION_MAX,
     )
-    found = versions_in(await call.sender.session.call(query))
+    found = versions_in(await call.sender.upstream.call(query))
     page.has_seen_files = bool(found)
     for version in found:
         key = path_of(version.name).decode("utf-8", "replace")[len(folder) :]

@@ -61,7 +61,7 @@ def requested_id(call: S3Call) -> int | None:
 async def find_version(call: S3Call, name: Name, wanted: int) -> Version | None:
     """Return what `FindVersion` finds. Unlike a read, it never finds a version that only the history has."""
     try:
-        return expect(FoundVersion, await call.sender.session.call(FindVersion(name, wanted))).version
+        return expect(FoundVersion, await call.sender.upstream.call(FindVersion(name, wanted))).version
     except NoSuchFileError:
         return None
 

@@ -11,9 +11,9 @@ from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request
-from fileserver.gateway.s3.app import S3Api, s3_sessions
+from fileserver.gateway.s3.app import S3Api, s3_upstreams
 from fileserver.gateway.s3.errors import translated
-from fileserver.gateway.sessions import Identity
+from fileserver.gateway.upstreams import Principal
 from fileserver.host.origins import Origins
 from fileserver.host.problems import Problem
 from fileserver.model.commands import Delete, Proposal
@@ -55,11 +55,11 @@ async def code_after(replies):
     """Return the error code of a change whose attempts get these replies, and the last one from then on."""
     script, servers = chain(replies, repeat(replies[-1])), []
     connect = connecting_to(lambda line: next(script) if b"delete" in line else b"OK\r\n", servers)
-    sessions = s3_sessions(CONFIG, connect)
-    session = sessions.open(Identity())
+    upstreams = s3_upstreams(CONFIG, connect)
+    upstream = upstreams.open(Principal())
     with pytest.raises(ClientError) as caught:
-        await session.call(Proposal((Delete(b"bucket/key"),)))
-    sessions.close()
+        await upstream.call(Proposal((Delete(b"bucket/key"),)))
+    upstreams.close()
     await asyncio.gather(*servers)
     return translated(caught.value).code
 
@@ -81,8 +81,8 @@ async def respond(method, body, replies):
     """Return the application's response. The server replies to the first words in ``replies``, and not to content."""
     replies = {b"act-as": OK, b"continue-as": OK, b"begin": OK, b"once": OK} | replies
     connect = connecting_to(lambda line: replies.get(line.split()[0] if line.strip() else b""), [])
-    sessions, pieces = s3_sessions(CONFIG, connect), iter([body, b""])
-    api = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status))
+    upstreams, pieces = s3_upstreams(CONFIG, connect), iter([body, b""])
+    api = S3Api(CONFIG, upstreams, Guard(Origins(CONFIG), upstreams.status))
 
     async def receive():
         return next(pieces)
@@ -97,7 +97,7 @@ async def respond(method, body, replies):
             response.body = b"".join([piece async for piece in response.body])
         return response
     finally:
-        for cleanup in [*request.cleanups, sessions.close]:
+        for cleanup in [*request.cleanups, upstreams.close]:
             cleanup()
 
 
@@ -125,11 +125,11 @@ def test_a_public_get_takes_one_request_although_the_rules_are_denied():
         return replies.get(words[-1], OK)
 
     async def get_three_times():
-        sessions = s3_sessions(CONFIG, connecting_to(reply_to, []))
-        api = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status), lambda: 1)
+        upstreams = s3_upstreams(CONFIG, connecting_to(reply_to, []))
+        api = S3Api(CONFIG, upstreams, Guard(Origins(CONFIG), upstreams.status), lambda: 1)
         requests = [Request("GET", b"/bucket/key", b"", {}, None, has_arrived=True) for _ in range(3)]
         bodies = [(await api.handle(each)).body for each in requests]
-        sessions.close()
+        upstreams.close()
         return bodies
 
     assert asyncio.run(get_three_times()) == [b"x"] * 3
@@ -138,7 +138,7 @@ def test_a_public_get_takes_one_request_although_the_rules_are_denied():
 
 @pytest.mark.parametrize(("is_only_public", "statuses"), [(True, [200, 200, 503, 200]), (False, [200] * 4)])
 def test_strangers_can_have_only_so_many_public_downloads(monkeypatch, is_only_public, statuses):
-    monkeypatch.setattr("fileserver.gateway.sessions.PUBLIC_DOWNLOADS_MAX", 2)
+    monkeypatch.setattr("fileserver.gateway.upstreams.PUBLIC_DOWNLOADS_MAX", 2)
     replies = {
         b"fetch": b"CONTENTS 1 1 0 900000 @0 {}\r\nx\r\n",
         b"range": b"CONTENTS 1 899999 0 900000\r\nx\n",
@@ -147,8 +147,8 @@ def test_strangers_can_have_only_so_many_public_downloads(monkeypatch, is_only_p
     }
 
     async def download_without_reading():
-        sessions = s3_sessions(CONFIG, connecting_to(lambda line: replies.get(line.split()[0], OK), []))
-        api, found = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status)), []
+        upstreams = s3_upstreams(CONFIG, connecting_to(lambda line: replies.get(line.split()[0], OK), []))
+        api, found = S3Api(CONFIG, upstreams, Guard(Origins(CONFIG), upstreams.status)), []
         requests = [Request("GET", b"/bucket/key", b"", {}, None, has_arrived=True) for _ in statuses]
         for request in requests:
             if request is requests[-1]:
@@ -159,7 +159,7 @@ def test_strangers_can_have_only_so_many_public_downloads(monkeypatch, is_only_p
                 found.append(api.error_response(error, request).status)
         for cleanup in chain.from_iterable(each.cleanups for each in requests):
             cleanup()
-        sessions.close()
+        upstreams.close()
         return found
 
     assert asyncio.run(download_without_reading()) == statuses
@@ -178,14 +178,14 @@ def test_a_small_put_is_one_request_if_the_server_knows_it(cluster_version, expe
 
     async def put():
         status = b'{"cluster_version": %d}' % cluster_version
-        sessions, pieces = s3_sessions(CONFIG, connecting_to(reply_to, [], status)), iter([b"x", b""])
-        api = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status))
+        upstreams, pieces = s3_upstreams(CONFIG, connecting_to(reply_to, [], status)), iter([b"x", b""])
+        api = S3Api(CONFIG, upstreams, Guard(Origins(CONFIG), upstreams.status))
 
         async def receive():
             return next(pieces)
 
         response = await api.handle(Request("PUT", b"/b/k", b"", {"content-length": "1"}, receive, has_arrived=True))
-        sessions.close()
+        upstreams.close()
         return response.status
 
     assert asyncio.run(put()) == 200

@@ -43,7 +43,7 @@ _OWNERSHIP_ROOT: Final = "OwnershipControls"
 async def require_true(call: S3Call, acl: str) -> None:
     """Raise S3Error unless a canned ACL holds for the target already. A private one takes no request to the server."""
     if acl.lower() not in _PRIVATE and (error := _refusal(call, acl.lower(), await call.settings())):
-        await call.sender.session.call(MayWrite(call.target.name))  # Only writers learn of the settings.
+        await call.sender.upstream.call(MayWrite(call.target.name))  # Only writers learn of the settings.
         raise error
 
 

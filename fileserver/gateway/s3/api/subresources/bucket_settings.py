@@ -22,7 +22,7 @@ async def read_document(call: S3Call, name: str, missing_code: str) -> str:
     """Return a document of the target's bucket. Readers too can learn that it isn't set. Raises S3Error."""
     await call.require_readable_bucket()
     if name in (await call.settings()).documents:
-        settings = await call.sender.session.ask(GetBucket(call.target.marker), BucketSettings)
+        settings = await call.sender.upstream.ask(GetBucket(call.target.marker), BucketSettings)
         if name in settings.documents:
             return settings.documents[name]
     raise S3Error(missing_code, f"The bucket's {name} isn't set.", BucketName=call.target.bucket)
@@ -38,7 +38,7 @@ async def delete_document(
     call: S3Call, name: str, replaced: Callable[[str, None, BucketSettings], BucketSettings] = with_document
 ) -> Response:
     """Answer a request such as DeleteBucketPolicy. If the document isn't set, it changes nothing and needs no admin."""
-    await call.sender.session.call(MayWrite(call.target.marker))
+    await call.sender.upstream.call(MayWrite(call.target.marker))
     if name in (await call.settings()).documents:
         await _replace_settings(call, partial(replaced, name, None))  # Also if it has outlasted the bucket's files.
     else:
@@ -60,7 +60,7 @@ async def _replace_settings(call: S3Call, changed: Callable[[BucketSettings], Bu
             why = f"All settings of a bucket can have {BUCKET_SETTINGS_BYTES_MAX} bytes together. Shorten the largest."
             raise S3Error("InvalidRequest", why)
         with suppress(VersionError):  # Tools such as OpenTofu change several documents at once.
-            await call.sender.session.change(SetBucket(call.target.marker, old.checksum, new.encoded))
+            await call.sender.upstream.change(SetBucket(call.target.marker, old.checksum, new.encoded))
             if new:
                 await call.keep_bucket()
             return

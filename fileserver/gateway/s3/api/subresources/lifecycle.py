@@ -68,16 +68,16 @@ async def put_lifecycle(call: S3Call) -> Response:
     if len(content := encode_lifecycle(rules)) > LIFECYCLE_BYTES_MAX:
         raise S3Error("InvalidRequest", f"The rules take over {LIFECYCLE_BYTES_MAX} bytes. Use fewer or shorter ones.")
     await call.require_bucket(call.target)
-    await call.sender.session.change(SetLifecycle(call.target.marker, content))
+    await call.sender.upstream.change(SetLifecycle(call.target.marker, content))
     await call.keep_bucket()  # The rules may delete all of its files.
     return Response(200, {_MINIMUM_HEADER: minimum})
 
 
 async def delete_lifecycle(call: S3Call) -> Response:
     """Answer DeleteBucketLifecycle. If there are no rules, it changes nothing and so needs no admin."""
-    await call.sender.session.call(MayWrite(call.target.marker))
+    await call.sender.upstream.call(MayWrite(call.target.marker))
     if (await call.rules(call.target)).lifecycle:  # Also if the rules have outlasted the bucket's files.
-        await call.sender.session.change(SetLifecycle(call.target.marker, b""))
+        await call.sender.upstream.change(SetLifecycle(call.target.marker, b""))
     else:
         await call.require_bucket(call.target)
     return Response(204)

@@ -72,7 +72,7 @@ async def delete_setting(call: S3Call) -> Response:
 
 async def confirm(call: S3Call, status: int) -> Response:
     """Answer a change that changes nothing. Only those who may write are told that it has succeeded."""
-    await call.sender.session.call(MayWrite(call.target.name))
+    await call.sender.upstream.call(MayWrite(call.target.name))
     await require_target(call)
     return Response(status)
 

@@ -59,12 +59,12 @@ async def _replace(call: S3Call, stored: str) -> dict[str, str]:
 
 async def _store(call: S3Call, file: File, stored: str) -> int:
     """Return the version that has the tags now. Unless the request names one, it may be newer than ``file``."""
-    name, session = call.target.name, call.sender.session
+    name, upstream = call.target.name, call.sender.upstream
     if stored == tags_of(file.attributes):  # This also works before the cluster has been upgraded.
-        await session.call(MayWrite(name))
+        await upstream.call(MayWrite(name))
         return file.version
     wanted = file.version if "versionId" in call.query else ANY_VERSION
-    return expect(int, await session.change(SetTags(name, wanted, stored.encode())))
+    return expect(int, await upstream.change(SetTags(name, wanted, stored.encode())))
 
 
 async def _id_headers(call: S3Call, known: Version, number: int) -> dict[str, str]:

@@ -32,14 +32,14 @@ async def put_versioning(call: S3Call) -> Response:
     await call.require_bucket(call.target)
     rule = (await call.rules(call.target)).rule_for(marker)
     if state is None:
-        await call.sender.session.call(MayWrite(marker))
+        await call.sender.upstream.call(MayWrite(marker))
         if rule is not None:
             raise S3Error("IllegalVersioningConfigurationException", "Set Status to Enabled or Suspended.")
         return Response(200)
     command = SetRule(marker, state)
     if rule is not None and rule.prefix != marker and rule.state is not RuleState.ENDED:
         command = SetRule(marker, state, rule.age_us, rule.versions)
-    await call.sender.session.change(command)
+    await call.sender.upstream.change(command)
     await call.keep_bucket()
     return Response(200)
 

@@ -1,4 +1,4 @@
-"""The sessions through which the requests of both APIs reach the server process, shared by those of one sender.
+"""An HTTP request reaches the server process through its *upstream*, which borrows the sessions of its sender.
 
 A connection has one user's permissions, so each sender has connections of its own. An HTTP request counts once against
 its user's limit, however many requests to the server it takes. So a sender has two sessions: the server counts every
@@ -46,7 +46,7 @@ class _OwnServer(Address):
         return "this server"
 
 
-class Identity(NamedTuple):
+class Principal(NamedTuple):
     """The sender whose permissions a session has."""
 
     address: str = ""
@@ -59,10 +59,10 @@ class Identity(NamedTuple):
 
 
 class _Sender:
-    """The two sessions of one identity."""
+    """The two sessions of one principal."""
 
-    def __init__(self, connect: Connect, identity: Identity, timeout_seconds: float, retry: Retry) -> None:
-        address, certified_user, user, credential, sign_in = identity
+    def __init__(self, connect: Connect, principal: Principal, timeout_seconds: float, retry: Retry) -> None:
+        address, certified_user, user, credential, sign_in = principal
         driver = AsyncioDriver(partial(connect, address, certified_user))
         name = user or certified_user or address.encode()
         self.counted, self.uncounted = (
@@ -76,7 +76,7 @@ class _Sender:
             for is_counted in (True, False)
         )
         self.credential: Final = credential
-        self.is_anonymous: Final = identity == Identity(address)
+        self.is_anonymous: Final = principal == Principal(address)
         self.made_at: Final = time.monotonic()
         self.was_used = True
         self.is_retired = False
@@ -88,12 +88,12 @@ class _Sender:
         self.uncounted.close_idle()
 
 
-class RequestSession:
-    """The client's `Session` as one HTTP request sees it. Its methods raise ClientError. Close it at the end."""
+class Upstream:
+    """The server as one HTTP request sees it. Its methods raise ClientError. Close it at the end."""
 
     __slots__ = ("_anonymous_readers", "_download", "_next", "_sender", "author", "blob_directory")
 
-    def __init__(self, sender: _Sender, blob_directory: Path | None, anonymous_readers: set[RequestSession]) -> None:
+    def __init__(self, sender: _Sender, blob_directory: Path | None, anonymous_readers: set[Upstream]) -> None:
         self._anonymous_readers: Final = anonymous_readers
         self.blob_directory: Final = blob_directory
         self.author: Author | None = None
@@ -104,7 +104,7 @@ class RequestSession:
 
     @property
     def credential(self) -> int:
-        """The credential of the sender's `Identity`."""
+        """The credential of the sender's `Principal`."""
         return self._sender.credential
 
     def __enter__(self) -> Self:
@@ -180,7 +180,7 @@ async def content_of(download: Download, beginning: bytes = b"") -> AsyncGenerat
         yield piece
 
 
-class Sessions:
+class Upstreams:
     """Keeps the sessions of an API's recent senders."""
 
     def __init__(
@@ -189,30 +189,30 @@ class Sessions:
         """``blob_directory`` has the server's large content; None if it has no disk."""
         self._blob_directory: Final = blob_directory
         self._new_sender: Final = partial(_Sender, connect, timeout_seconds=timeout_seconds, retry=retry)
-        self._senders: Final[dict[Identity, _Sender]] = {}
-        self._anonymous_readers: Final[set[RequestSession]] = set()
+        self._senders: Final[dict[Principal, _Sender]] = {}
+        self._anonymous_readers: Final[set[Upstream]] = set()
         """The requests without credentials that are downloading a large file."""
         # The server must not close an idle connection at the moment when a request is sent on it.
         self._age_max: Final = config.idle_timeout_us / 2e6 or float("inf")
         self._timer: asyncio.TimerHandle | None = None
 
-    def open(self, identity: Identity, *, is_fresh: bool = False) -> RequestSession:
-        """Return the session for one HTTP request. With ``is_fresh`` it has new connections, and so signs in again."""
-        sender = self._senders.pop(identity, None)
+    def open(self, principal: Principal, *, is_fresh: bool = False) -> Upstream:
+        """Return the upstream for one HTTP request. With ``is_fresh`` it has new connections, and so signs in again."""
+        sender = self._senders.pop(principal, None)
         if sender is not None and (is_fresh or time.monotonic() > sender.made_at + self._age_max):
             sender.retire()
         if sender is None or sender.is_retired:
-            sender = self._new_sender(identity)
-        self._senders[identity], sender.was_used = sender, True  # The least recently used one comes first.
+            sender = self._new_sender(principal)
+        self._senders[principal], sender.was_used = sender, True  # The least recently used one comes first.
         if len(self._senders) > _SENDERS_MAX:
             self._senders.pop(next(iter(self._senders))).retire()
         self._timer = self._timer or asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)
-        return RequestSession(sender, self._blob_directory, self._anonymous_readers)
+        return Upstream(sender, self._blob_directory, self._anonymous_readers)
 
     async def status(self) -> dict[str, Any] | None:
         """Return the server's status; None if it doesn't send one soon."""
-        with self.open(Identity()) as session:
-            found: dict[str, Any] | None = (await ask_status(session))["status"]
+        with self.open(Principal()) as upstream:
+            found: dict[str, Any] | None = (await ask_status(upstream))["status"]
         return found
 
     def close(self) -> None:
@@ -221,15 +221,15 @@ class Sessions:
             self._senders.popitem()[1].retire()
 
     def _retire_unused(self) -> None:
-        for identity, sender in [*self._senders.items()]:
+        for principal, sender in [*self._senders.items()]:
             if not sender.was_used:
-                self._senders.pop(identity).retire()
+                self._senders.pop(principal).retire()
             sender.was_used = False
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(_UNUSED_SECONDS, self._retire_unused) if self._senders else None
 
 
-async def ask_status(session: Session | RequestSession) -> dict[str, Any]:
+async def ask_status(session: Session | Upstream) -> dict[str, Any]:
     """Return a server's ``status``, or None for it and ``why`` the server didn't send one."""
     try:
         async with asyncio.timeout(STATUS_SECONDS):
