@@ -53,9 +53,9 @@ def _help_text() -> bytes:
     """Return the usage and summary of each request, the everyday ones first, followed by explanations."""
     everyday = [RULES[word] for word in EVERYDAY]
     others = [rule for rule in RULES.values() if rule.summary and rule not in everyday]
-    rows = [f"{rule.usage:<44} {rule.summary}" for rule in everyday + others]
-    rows.insert(len(everyday), "")
-    text = "\n".join(rows) + _EXPLANATIONS
+    lines = [f"{rule.usage:<44} {rule.summary}" for rule in everyday + others]
+    lines.insert(len(everyday), "")
+    text = "\n".join(lines) + _EXPLANATIONS
     return text.replace("\n", "\r\n").encode()
 
 

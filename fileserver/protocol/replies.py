@@ -208,8 +208,8 @@ def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - on
         case BucketSettings():
             return _sized(b"BUCKET", [answer.encoded])
         case Quotas(quotas):
-            rows = [(each.bytes_max, each.files_max, each.used_bytes, each.used_files, each.prefix) for each in quotas]
-            return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % row for row in rows])
+            items = [(each.bytes_max, each.files_max, each.used_bytes, each.used_files, each.prefix) for each in quotas]
+            return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % item for item in items])
         case Status(values):
             return b"".join(_sized(b"STATUS", [json.dumps(values).encode()]))
         case Watching(after):

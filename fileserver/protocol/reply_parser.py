@@ -280,13 +280,13 @@ class _Form:
         """Return a pattern for finding the line in a buffer."""
         return re.compile(self._expression() + rb"\r\n")
 
-    def rows(self, lines: bytes) -> list[Any]:
+    def matches(self, lines: bytes) -> list[Any]:
         """Return the fields of each of several lines."""
         pattern = self._pattern or self._compile()
-        rows = pattern.findall(lines)
-        if len(rows) != lines.count(b"\n") + 1:
+        matches = pattern.findall(lines)
+        if len(matches) != lines.count(b"\n") + 1:
             raise malformed(next(line for line in lines.split(b"\n") if not pattern.fullmatch(line)))
-        return rows
+        return matches
 
     def _compile(self) -> re.Pattern[bytes]:
         self._pattern = re.compile(b"^%b$" % self._expression(), re.MULTILINE)
@@ -346,7 +346,7 @@ def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]
 def _file_page(lines: bytes) -> FilePage:
     files = [
         (name, _file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0)))
-        for name, version, size, exptime in _LISTED_FILE.rows(lines)
+        for name, version, size, exptime in _LISTED_FILE.matches(lines)
     ]
     return FilePage(files, 0)
 
@@ -360,7 +360,7 @@ def _logged_event(
 
 
 def _event_page(lines: bytes) -> EventPage:
-    return EventPage([_logged_event(*row) for row in _LOGGED_EVENT.rows(lines)], 0)
+    return EventPage([_logged_event(*match) for match in _LOGGED_EVENT.matches(lines)], 0)
 
 
 def _watched_event(
@@ -386,18 +386,18 @@ def _status(_size: bytes, content: bytes) -> Status:
 
 
 def _locations(_size: bytes, content: bytes) -> Locations:
-    rows = (map(int, row) for row in (_LOCATION.rows(content.removesuffix(b"\n")) if content else []))
-    return Locations([Location(offset, BlobId(*blob), start, end) for offset, *blob, start, end in rows])
+    matches = (map(int, match) for match in (_LOCATION.matches(content.removesuffix(b"\n")) if content else []))
+    return Locations([Location(offset, BlobId(*blob), start, end) for offset, *blob, start, end in matches])
 
 
 def _locks(_size: bytes, content: bytes) -> Locks:
-    rows = _CLAIM.rows(content.removesuffix(b"\n")) if content else []
-    return Locks([Claim(lease, parse_spans(spans), is_wanted == b"1") for lease, is_wanted, spans in rows])
+    matches = _CLAIM.matches(content.removesuffix(b"\n")) if content else []
+    return Locks([Claim(lease, parse_spans(spans), is_wanted == b"1") for lease, is_wanted, spans in matches])
 
 
 def _quotas(_size: bytes, content: bytes) -> Quotas:
-    rows = _QUOTA.rows(content.removesuffix(b"\n")) if content else []
-    return Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in rows])
+    matches = _QUOTA.matches(content.removesuffix(b"\n")) if content else []
+    return Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in matches])
 
 
 def _upload(
@@ -408,34 +408,34 @@ def _upload(
 
 
 def _uploads(_size: bytes, content: bytes) -> UploadList:
-    return UploadList([_upload(*row) for row in _UPLOAD.rows(content.removesuffix(b"\n"))] if content else [], 0)
+    return UploadList([_upload(*match) for match in _UPLOAD.matches(content.removesuffix(b"\n"))] if content else [], 0)
 
 
 def _parts(_size: bytes, content: bytes) -> PartList:
     first, _, lines = content.removesuffix(b"\n").partition(b"\n")
     parts = {
         int(number): UploadedPart(int(revision), int(size), int(date), parse_attributes(encoded))
-        for number, revision, size, date, encoded in (_PART.rows(lines) if lines else [])
+        for number, revision, size, date, encoded in (_PART.matches(lines) if lines else [])
     }
     return PartList(_upload(*_UPLOAD.fields(first))._replace(parts=parts), 0)
 
 
 def _users(_size: bytes, content: bytes) -> Users:
-    rows_of: dict[bytes, list[list[bytes]]] = {}
-    for name, *row in _SETTING.rows(content.removesuffix(b"\n")) if content else []:
-        rows_of.setdefault(name, []).append(row)
-    return Users([_user(name, rows) for name, rows in rows_of.items()])
+    matches_of: dict[bytes, list[list[bytes]]] = {}
+    for name, *match in _SETTING.matches(content.removesuffix(b"\n")) if content else []:
+        matches_of.setdefault(name, []).append(match)
+    return Users([_user(name, matches) for name, matches in matches_of.items()])
 
 
-def _user(name: bytes, rows: list[list[bytes]]) -> User:
-    permissions = tuple((level, prefix) for level, prefix, _, _ in rows if level)
-    requests_per_second = max(int(limit or 0) for _, _, limit, _ in rows)
-    return User(name, 0, HIDDEN_TOKEN if any(token for *_, token in rows) else b"", permissions, requests_per_second)
+def _user(name: bytes, matches: list[list[bytes]]) -> User:
+    permissions = tuple((level, prefix) for level, prefix, _, _ in matches if level)
+    requests_per_second = max(int(limit or 0) for _, _, limit, _ in matches)
+    return User(name, 0, HIDDEN_TOKEN if any(token for *_, token in matches) else b"", permissions, requests_per_second)
 
 
 def _partly_known(version: bytes, date: bytes, _size: bytes, content: bytes) -> FoundInstant:
-    rows = _UNKNOWN.rows(content.removesuffix(b"\n"))
-    names, prefixes = (tuple(name for word, name in rows if word == kind) for kind in (b"file", b"prefix"))
+    matches = _UNKNOWN.matches(content.removesuffix(b"\n"))
+    names, prefixes = (tuple(name for word, name in matches if word == kind) for kind in (b"file", b"prefix"))
     return FoundInstant(Instant(int(version), int(date)), Unknown(names, prefixes))
 
 
@@ -452,7 +452,9 @@ _FORMS: Final = {
     b"WATCH": _Form(b"WATCH <n>", lambda after: Watching(int(after))),
     b"PROGRESS": _Form(b"PROGRESS <n>", lambda version: Progress(int(version))),
     b"EVENT": _Form(b"EVENT <n> <kind> <size> <n> <word> <word>", _watched_event, is_file=True),
-    b"CHANGE": _Form(b"CHANGE <n> <kind> <word> <n> <n> <word> <n>", lambda *row: EventPage([_logged_event(*row)], 0)),
+    b"CHANGE": _Form(
+        b"CHANGE <n> <kind> <word> <n> <n> <word> <n>", lambda *match: EventPage([_logged_event(*match)], 0)
+    ),
     b"COMMIT": _Form(b"COMMIT <n>", lambda version: EventPage([], 0, (int(version),))),
     b"STATUS": _Form(b"STATUS <size>", _status),
     b"USERS": _Form(b"USERS <size>", _users),
@@ -478,7 +480,7 @@ _DUMP: Final = _Form(b"DUMP <n> <n>[ (1)]")
 _LOST: Final = _Form(b"LOST <word>")
 _FILE: Final = _Form(
     b"FILE <n> <size> <n> <word>[ <n>][ #<n>,<n>][ @<n> <json>]",
-    lambda *row: FilePage([_dumped_file(row[:-1], row[-1])], 0),
+    lambda *match: FilePage([_dumped_file(match[:-1], match[-1])], 0),
     is_file=True,
 )
 _CONTENTS_LINE: Final = _FORMS[b"CONTENTS"].with_line_end()

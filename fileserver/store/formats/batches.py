@@ -88,10 +88,10 @@ _SECTION: Final = struct.Struct("<BI")
 _EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS, _PUTS = 1, 2, 4, 8, 16, 32
 _RUN_KINDS: Final = frozenset(kind for kind in range(_PUTS + _CAS) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _TEXT_SIZES: Final = struct.Struct("<II")
-_ROWS: Final = 128
+_PROPOSALS: Final = 128
 _DATE_US: Final = struct.Struct("<Q")
 _DATE_HEAD: Final = _SECTION.pack(129, _DATE_US.size)
-_ROWS_DEPTH: Final = 7
+_PROPOSALS_DEPTH: Final = 7
 """The section, a proposal, its commands, a command, its attributes, an attribute, and a string."""
 
 _NO_ID: Final = RequestId(b"", 0)
@@ -130,11 +130,11 @@ def encode_batch(
             if command_type is not None:
                 content_bytes += _encode_run([*group], buffers)
             elif cluster_version < PUTS_SINCE:
-                content_bytes += _encode_rows(group, buffers, cluster_version)
+                content_bytes += _encode_proposals(group, buffers, cluster_version)
             else:
                 for keys, alike in groupby(group, put_keys):
                     if keys is None:
-                        content_bytes += _encode_rows(alike, buffers, cluster_version)
+                        content_bytes += _encode_proposals(alike, buffers, cluster_version)
                     else:
                         content_bytes += _encode_run([*alike], buffers, keys)
     except struct.error as error:
@@ -208,9 +208,9 @@ def _encode_attributes(keys: Sequence[str], attributes: Sequence[Attributes]) ->
     return _TEXT_SIZES.pack(len(packed_keys), len(values)), packed_keys, values
 
 
-def _encode_rows(proposals: Iterable[Proposal], buffers: list[bytes], cluster_version: int) -> int:
+def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], cluster_version: int) -> int:
     """Add a section of any proposals to ``buffers``, and return the size of their content."""
-    rows = []
+    items = []
     pieces: list[bytes] = []
     for proposal in proposals:
         check_proposal(proposal, cluster_version)
@@ -222,7 +222,7 @@ def _encode_rows(proposals: Iterable[Proposal], buffers: list[bytes], cluster_ve
                 fields[place] = size_of(fields[place])
             commands.append([DECLARATIONS[type(command)].tag, *fields])
         once, author, staged = proposal.once, proposal.author, proposal.staged
-        rows.append(
+        items.append(
             (
                 commands,
                 bool(proposal.is_transaction),
@@ -231,8 +231,8 @@ def _encode_rows(proposals: Iterable[Proposal], buffers: list[bytes], cluster_ve
                 staged and (staged.number, staged.sizes),
             )
         )
-    encoded = cbor2.dumps(rows)
-    buffers += _SECTION.pack(_ROWS, len(encoded)), encoded, *pieces
+    encoded = cbor2.dumps(items)
+    buffers += _SECTION.pack(_PROPOSALS, len(encoded)), encoded, *pieces
     return sum(map(len, pieces))
 
 
@@ -265,8 +265,8 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
                 batch.date_us = date_us if date_us < DATE_US_MAX else DATE_US_MAX  # noqa: FURB136  # `min` is slow.
                 continue
             kind, count = _SECTION.unpack(head)
-            if kind == _ROWS:
-                batch += _decode_rows(read(count), read, cluster_version)
+            if kind == _PROPOSALS:
+                batch += _decode_proposals(read(count), read, cluster_version)
             else:
                 batch.append(_decode_run(kind, count, read, cluster_version))
     except struct.error as error:
@@ -343,12 +343,12 @@ def _check_exptimes(exptimes: Sequence[int]) -> None:
         raise ValueError(f"an exptime is over {MAX_EXPTIME_SECONDS} seconds")
 
 
-def _decode_rows(encoded: bytes, read: _Read, cluster_version: int) -> list[Proposal]:
+def _decode_proposals(encoded: bytes, read: _Read, cluster_version: int) -> list[Proposal]:
     proposals = []
-    rows = cbor2.loads(encoded, max_depth=_ROWS_DEPTH, allow_indefinite=False, immutable=True)
-    for commands, is_transaction, once, author, staged in rows:
+    items = cbor2.loads(encoded, max_depth=_PROPOSALS_DEPTH, allow_indefinite=False, immutable=True)
+    for commands, is_transaction, once, author, staged in items:
         proposal = Proposal(
-            tuple([_decode_command(row, read) for row in commands]),
+            tuple([_decode_command(item, read) for item in commands]),
             None if once is None else RequestId(*once),
             is_transaction is True,
             None if author is None else Author(*author),
@@ -363,8 +363,8 @@ def _decode_staged(number: Any, sizes: Any) -> Staged:
     return Staged(number, tuple(sizes))
 
 
-def _decode_command(row: Any, read: _Read) -> Command:
-    tag, *fields = row
+def _decode_command(item: Any, read: _Read) -> Command:
+    tag, *fields = item
     cls = _COMMANDS.get(tag)
     if cls is None or len(fields) != len(cls.__match_args__):  # type: ignore[attr-defined]
         raise ValueError(f"no command has the tag {tag!r:.20} and {len(fields)} fields")

@@ -22,34 +22,34 @@ def lock_chunks(locks: LockTable) -> Iterator[bytes]:
 
 
 def _chunks(leases: dict[bytes, Lease], claims: dict[int, dict[bytes, Held]]) -> Iterator[bytes]:
-    rows: list[tuple[object, ...]] = [(word, *lease.stored_fields) for word, lease in sorted(leases.items())]
-    for start in range(0, len(rows), _LEASES_PER_CHUNK):
-        yield cbor2.dumps((LEASES, *rows[start : start + _LEASES_PER_CHUNK]))
-    rows, spans = [], 0
+    items: list[tuple[object, ...]] = [(word, *lease.stored_fields) for word, lease in sorted(leases.items())]
+    for start in range(0, len(items), _LEASES_PER_CHUNK):
+        yield cbor2.dumps((LEASES, *items[start : start + _LEASES_PER_CHUNK]))
+    items, spans = [], 0
     for identity in sorted(claims):
         for lease, held in sorted(claims[identity].items()):
-            if len(rows) == _CLAIMS_PER_CHUNK or spans + len(held.spans) > SPANS_MAX:
-                yield cbor2.dumps((CLAIMS, *rows))
-                rows, spans = [], 0
-            rows.append((identity, lease, held.name, encode_spans(held.spans), held.is_orphan, held.is_wanted))
+            if len(items) == _CLAIMS_PER_CHUNK or spans + len(held.spans) > SPANS_MAX:
+                yield cbor2.dumps((CLAIMS, *items))
+                items, spans = [], 0
+            items.append((identity, lease, held.name, encode_spans(held.spans), held.is_orphan, held.is_wanted))
             spans += len(held.spans)
-    if rows:
-        yield cbor2.dumps((CLAIMS, *rows))
+    if items:
+        yield cbor2.dumps((CLAIMS, *items))
 
 
-def load_leases(locks: LockTable, rows: list[Any]) -> None:
+def load_leases(locks: LockTable, items: list[Any]) -> None:
     """Add the leases of a chunk. Raises BadSnapshot or TypeError."""
-    for row in rows:
-        if [*map(type, row)] not in ([bytes, bytes, int], [bytes, bytes, int, int]) or row[0] in locks.leases:
+    for item in items:
+        if [*map(type, item)] not in ([bytes, bytes, int], [bytes, bytes, int, int]) or item[0] in locks.leases:
             raise BadSnapshot("a lease is invalid, or is there twice")
-        locks.put_lease(row[0], Lease(*row[1:]))
+        locks.put_lease(item[0], Lease(*item[1:]))
 
 
-def load_claims(locks: LockTable, rows: list[Any]) -> None:
+def load_claims(locks: LockTable, items: list[Any]) -> None:
     """Add the claims of a chunk. Raises BadSnapshot, TypeError or ValueError."""
-    for row in rows:
-        identity, lease, name, encoded, is_orphan, is_wanted = row
-        if [*map(type, row)] != [int, bytes, bytes, bytes, bool, bool] or not encoded or lease not in locks.leases:
+    for item in items:
+        identity, lease, name, encoded, is_orphan, is_wanted = item
+        if [*map(type, item)] != [int, bytes, bytes, bytes, bool, bool] or not encoded or lease not in locks.leases:
             raise BadSnapshot("a claim is invalid, or lacks its lease")
         if lease in locks.claims.get(identity, ()):
             raise BadSnapshot("a claim is there twice")

@@ -132,20 +132,20 @@ def encode_files(
 def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
     """Encode the attributes of some hundred files."""
     flagged: dict[bytes, int] = {}
-    rows: list[Sequence[Any]] = []
+    items: list[Sequence[Any]] = []
     count = size_bytes = 0
     for name, file in files:
         if len(file.attributes) == 1 and len(name) <= SHORT_NAME_BYTES_MAX and (flags := flags_of(file.attributes)):
             flagged[name] = flags
         elif file.attributes:
-            rows.append((name, *file.attributes))
+            items.append((name, *file.attributes))
             count += len(file.attributes)
             size_bytes += len(name) + attributes_bytes(file.attributes)
             if count >= _ATTRIBUTES_PER_CHUNK or size_bytes >= _ATTRIBUTE_BYTES_PER_CHUNK:
-                yield cbor2.dumps((ATTRIBUTES, *rows))
-                rows, count, size_bytes = [], 0, 0
-    if rows:
-        yield cbor2.dumps((ATTRIBUTES, *rows))
+                yield cbor2.dumps((ATTRIBUTES, *items))
+                items, count, size_bytes = [], 0, 0
+    if items:
+        yield cbor2.dumps((ATTRIBUTES, *items))
     if flagged:
         yield cbor2.dumps((FLAGGED, [*flagged], pack_numbers([*flagged.values()])))
 
@@ -154,15 +154,15 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
     """Encode the users, if there were ever any."""
     if not users:
         return
-    rows: list[tuple[bytes | int, ...]] = []
+    items: list[tuple[bytes | int, ...]] = []
     size_bytes = 0
     for name, user in sorted(users.by_name.items()):
-        rows.append((name, user.credential, user.settings, *((user.key_credential, user.key) if user.key else ())))
+        items.append((name, user.credential, user.settings, *((user.key_credential, user.key) if user.key else ())))
         size_bytes += len(user.settings) + len(user.key) + _USER_OVERHEAD_BYTES
         if size_bytes >= PIECE_BYTES:
-            yield cbor2.dumps((USERS, users.last_credential, *rows))
-            rows, size_bytes = [], 0
-    yield cbor2.dumps((USERS, users.last_credential, *rows))
+            yield cbor2.dumps((USERS, users.last_credential, *items))
+            items, size_bytes = [], 0
+    yield cbor2.dumps((USERS, users.last_credential, *items))
 
 
 def quota_chunks(limits: Sequence[tuple[bytes, int, int]]) -> Iterator[bytes]:
@@ -173,9 +173,9 @@ def quota_chunks(limits: Sequence[tuple[bytes, int, int]]) -> Iterator[bytes]:
 
 def load_users(users: UserTable, fields: Sequence[Any]) -> None:
     """Add the users of a chunk. Can raise TypeError and ValueError as well as BadSnapshot."""
-    last_credential, *rows = fields
-    require_numbers(last_credential, *(row[1] for row in rows))
-    for name, credential, settings, *rest in rows:
+    last_credential, *items = fields
+    require_numbers(last_credential, *(item[1] for item in items))
+    for name, credential, settings, *rest in items:
         key_credential, key = rest or (0, b"")
         require_numbers(key_credential)
         if type(name) is not bytes or type(settings) is not bytes or type(key) is not bytes:
