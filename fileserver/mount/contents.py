@@ -35,7 +35,7 @@ from fileserver.mount.attributes import for_change, for_write
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.edits import Edits, Spools, WrittenRange
 from fileserver.mount.interface import StatChange
-from fileserver.mount.lease import Lease
+from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.options import Options
 from fileserver.mount.postponed import Attempts, is_in_intact_database, may_postpone
@@ -62,7 +62,7 @@ class Contents:
         remote: Remote,
         nodes: NodeTable,
         coherence: Coherence,
-        lease: Lease,
+        lease: LeaseHolder,
         options: Options,
         on_failure: Callable[[Node, OSError], None],
     ) -> None:

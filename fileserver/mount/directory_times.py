@@ -17,7 +17,7 @@ from fileserver.mount.attributes import for_write
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import UNSAVED_SECONDS_MAX
 from fileserver.mount.exclusion import SharedMutex
-from fileserver.mount.lease import Lease
+from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.remote import CONDITION_FAILED, Remote, RequestError
 
@@ -29,7 +29,7 @@ class DirectoryTimes:
     """The unsaved times of one mount. No program waits for them, so a failure is never reported."""
 
     def __init__(
-        self, remote: Remote, nodes: NodeTable, coherence: Coherence, lease: Lease, names: SharedMutex
+        self, remote: Remote, nodes: NodeTable, coherence: Coherence, lease: LeaseHolder, names: SharedMutex
     ) -> None:
         self._session: Final = remote.session
         self._driver: Final = remote.driver

@@ -39,7 +39,7 @@ from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
 from fileserver.mount.directory_times import DirectoryTimes
 from fileserver.mount.interface import Entry, FileLock, KernelCache, Opened, Process, Space, Stat, StatChange
-from fileserver.mount.lease import Lease
+from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.listings import Listing
 from fileserver.mount.locks import Locks
 from fileserver.mount.nodes import Node, NodeTable
@@ -78,7 +78,7 @@ class FileSystem:
         self._coherence: Final = Coherence(
             self._remote, self._nodes, kernel, lambda: (each.node for each in self._files.values())
         )
-        self._lease: Final = Lease(self._remote, folder, options)
+        self._lease: Final = LeaseHolder(self._remote, folder, options)
         self._contents: Final = Contents(
             self._remote, self._nodes, self._coherence, self._lease, options, self._note_failure
         )

@@ -12,7 +12,7 @@ FLOCK_START: Final = LAST_OFFSET + 1
 """``flock`` locks this byte, which is out of the reach of ``fcntl``."""
 
 
-class Holding(NamedTuple):
+class OwnedSpan(NamedTuple):
     """A range that one owner has locked."""
 
     owner: int
@@ -21,7 +21,7 @@ class Holding(NamedTuple):
     pid: int
 
 
-Holdings: TypeAlias = tuple[Holding, ...]
+LocalLocks: TypeAlias = tuple[OwnedSpan, ...]
 
 
 def span_of(lock: FileLock) -> Span:
@@ -35,17 +35,17 @@ def lock_of(span: Span, pid: int = 0) -> FileLock:
     return FileLock(0, span.mode is not Mode.SHARED, span.start, min(span.end - 1, LAST_OFFSET), pid=pid)
 
 
-def obstacle(holdings: Holdings, owner: int, span: Span) -> Holding | None:
+def obstacle(holdings: LocalLocks, owner: int, span: Span) -> OwnedSpan | None:
     """Return a lock of another owner that conflicts with a span."""
     return next((each for each in holdings if each.owner != owner and conflict(each.span, span)), None)
 
 
-def modes_within(holdings: Holdings, owner: int, span: Span) -> set[Mode]:
+def modes_within(holdings: LocalLocks, owner: int, span: Span) -> set[Mode]:
     """Return how an owner has locked parts of a range."""
     return {each.span.mode for each in holdings if each.owner == owner and _overlap(each.span, span)}
 
 
-def without(holdings: Holdings, owner: int, span: Span) -> Holdings:
+def without(holdings: LocalLocks, owner: int, span: Span) -> LocalLocks:
     """Return the locks after an owner has unlocked a range."""
     rest = []
     for each in holdings:
@@ -58,7 +58,7 @@ def without(holdings: Holdings, owner: int, span: Span) -> Holdings:
     return tuple(rest)
 
 
-def with_lock(holdings: Holdings, new: Holding) -> Holdings:
+def with_lock(holdings: LocalLocks, new: OwnedSpan) -> LocalLocks:
     """Return the locks after an owner has locked a range. The new lock absorbs the owner's equal neighbours."""
     rest, (start, end, mode) = [], new.span
     for each in without(holdings, new.owner, new.span):
@@ -70,7 +70,7 @@ def with_lock(holdings: Holdings, new: Holding) -> Holdings:
     return (*rest, new._replace(span=Span(start, end, mode)))
 
 
-def distinct_spans(holdings: Iterable[Holding]) -> tuple[Span, ...]:
+def distinct_spans(holdings: Iterable[OwnedSpan]) -> tuple[Span, ...]:
     """Return each locked span once."""
     return tuple(dict.fromkeys(each.span for each in holdings))
 

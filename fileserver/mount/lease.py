@@ -46,8 +46,8 @@ class FencedError(OSError):
     """The mount has lost a lock that a process still holds."""
 
 
-class Lease:
-    """One lease after the other. A lease begins with the first lock, and is renewed while any is claimed."""
+class LeaseHolder:
+    """Holds one lease after the other. A lease begins with the first lock, and is renewed while any is claimed."""
 
     def __init__(self, remote: Remote, folder: Name, options: Options) -> None:
         self.word = b""

@@ -33,9 +33,9 @@ from fileserver.mount import holdings
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
 from fileserver.mount.exclusion import Mutex
-from fileserver.mount.holdings import FLOCK_START, Holding, Holdings
+from fileserver.mount.holdings import FLOCK_START, LocalLocks, OwnedSpan
 from fileserver.mount.interface import FileLock
-from fileserver.mount.lease import Lease
+from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.nodes import Node
 from fileserver.mount.remote import Remote, RequestError, failure
 
@@ -64,7 +64,7 @@ class _File:
     mutex: Mutex
     """Held while the holdings, the takers or the claim change."""
     changed: Event
-    held: Holdings = ()
+    held: LocalLocks = ()
     takers: dict[int, Mode] = attrs.Factory(dict)
     """By handle."""
     lingering: tuple[Span, ...] = ()
@@ -89,7 +89,12 @@ class Locks:
     """The locks of one mount. The methods raise OSError."""
 
     def __init__(
-        self, remote: Remote, coherence: Coherence, lease: Lease, contents: Contents, is_open: Callable[[int], bool]
+        self,
+        remote: Remote,
+        coherence: Coherence,
+        lease: LeaseHolder,
+        contents: Contents,
+        is_open: Callable[[int], bool],
     ) -> None:
         """``is_open`` says whether the release of a handle is yet to begin."""
         self._is_open: Final = is_open
@@ -122,7 +127,7 @@ class Locks:
         self, node: Node, handle: int, lock: FileLock, *, waits: bool, is_interrupted: Callable[[], bool]
     ) -> None:
         """Take a lock. Raises EAGAIN if it is held and the caller doesn't wait, and EINTR."""
-        new = Holding(lock.owner, holdings.span_of(lock), handle, lock.pid)
+        new = OwnedSpan(lock.owner, holdings.span_of(lock), handle, lock.pid)
         with self._using(node) as file:
             if file.cleaner is not None:
                 await file.cleaner.join()
@@ -142,7 +147,7 @@ class Locks:
                     self.unlock_soon(node, lock)
                 raise
 
-    async def _acquire(self, file: _File, new: Holding, waits: bool, is_interrupted: Callable[[], bool]) -> None:
+    async def _acquire(self, file: _File, new: OwnedSpan, waits: bool, is_interrupted: Callable[[], bool]) -> None:
         recall_until = self._driver.now() + _RECALL_SECONDS
         while not is_interrupted():
             async with file.mutex:
@@ -202,7 +207,7 @@ class Locks:
                 await self._driver.sleep(_POLL_SECONDS)
             return holdings.lock_of(local.span, local.pid)
 
-    def _still_open(self, file: _File) -> Holdings:
+    def _still_open(self, file: _File) -> LocalLocks:
         return tuple(each for each in file.held if self._is_open(each.handle))
 
     async def take(self, node: Node, handle: int, *, is_writable: bool) -> None:
@@ -218,7 +223,7 @@ class Locks:
                     raise failure(errno.EBUSY)
                 await self._driver.sleep(_POLL_SECONDS)
 
-    async def _grant(self, file: _File, held: Holdings, takers: dict[int, Mode]) -> bool:
+    async def _grant(self, file: _File, held: LocalLocks, takers: dict[int, Mode]) -> bool:
         """Claim what processes are about to hold, and let them hold it. Return False if other machines prevent that."""
         needed = _needed(held, takers, file.lingering)
         if len(needed) > SPANS_MAX:
@@ -272,7 +277,7 @@ class Locks:
         """Release all that was locked or taken through a handle."""
         await self._release(node, lambda held: tuple(each for each in held if each.handle != handle), handle)
 
-    async def _release(self, node: Node, rest_of: Callable[[Holdings], Holdings], taker: int | None = None) -> None:
+    async def _release(self, node: Node, rest_of: Callable[[LocalLocks], LocalLocks], taker: int | None = None) -> None:
         known = self._files.get(node.identity)
         if known is None or (rest_of(known.held) == known.held and taker not in known.takers):
             return
@@ -290,7 +295,7 @@ class Locks:
     def _must_linger(self, file: _File) -> bool:
         return self._contents.has_postponed(is_lock_lost=file.node.identity in self._lease.lost)
 
-    async def _hold(self, file: _File, held: Holdings, takers: dict[int, Mode]) -> None:
+    async def _hold(self, file: _File, held: LocalLocks, takers: dict[int, Mode]) -> None:
         """Change what processes hold. The claim must cover that already."""
         file.held, file.takers, file.node.is_taken = held, takers, Mode.EXCLUSIVE in takers.values()
         self._lease.hold(file.node.identity, file.node.name, file.needed)
@@ -396,7 +401,7 @@ class Locks:
                     del self._contended[next(iter(self._contended))]
 
 
-def _needed(held: Holdings, takers: dict[int, Mode], lingering: tuple[Span, ...]) -> tuple[Span, ...]:
+def _needed(held: LocalLocks, takers: dict[int, Mode], lingering: tuple[Span, ...]) -> tuple[Span, ...]:
     """Return the smallest claim for what processes hold."""
     if Mode.EXCLUSIVE in takers.values():
         return (Span(0, _TAKEN_END, Mode.EXCLUSIVE),)

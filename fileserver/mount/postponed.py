@@ -14,7 +14,7 @@ from typing import Final
 
 from fileserver.model.files import MTIME_ATTRIBUTE, File
 from fileserver.mount.edits import Edits
-from fileserver.mount.lease import FencedError, Lease
+from fileserver.mount.lease import FencedError, LeaseHolder
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.remote import RequestError
 
@@ -40,14 +40,14 @@ class Attempts:
         return is_own or file.version == self._before.version
 
 
-def may_postpone(node: Node, error: OSError, nodes: NodeTable, lease: Lease) -> bool:
+def may_postpone(node: Node, error: OSError, nodes: NodeTable, lease: LeaseHolder) -> bool:
     """Return whether the edits of a node should wait for another attempt after an error."""
     may_pass = isinstance(error, FencedError) or (isinstance(error, RequestError) and error.is_outage)
     is_protected = is_in_intact_database(node, nodes, lease) if lease.lost else bool(lease.held)
     return may_pass and is_protected and node.handles > 0 and not node.is_taken
 
 
-def is_in_intact_database(node: Node, nodes: NodeTable, lease: Lease) -> bool:
+def is_in_intact_database(node: Node, nodes: NodeTable, lease: LeaseHolder) -> bool:
     """Return whether a node belongs to a database in WAL mode that no other machine has opened or changed."""
     database = node.name.removesuffix(_WAL_SUFFIX)
     memory = nodes.named(database + SHARED_MEMORY_SUFFIX)

@@ -33,7 +33,7 @@ from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
 from fileserver.mount.exclusion import SharedMutex
 from fileserver.mount.interface import LEAF_BYTES_MAX, Process
-from fileserver.mount.lease import Lease
+from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.options import Options
 from fileserver.mount.remote import CONDITION_FAILED, Remote, RequestError, failure
@@ -50,7 +50,13 @@ class Tree:
     """The names of a mount. The methods raise OSError."""
 
     def __init__(
-        self, remote: Remote, nodes: NodeTable, coherence: Coherence, lease: Lease, contents: Contents, options: Options
+        self,
+        remote: Remote,
+        nodes: NodeTable,
+        coherence: Coherence,
+        lease: LeaseHolder,
+        contents: Contents,
+        options: Options,
     ) -> None:
         self.mutex: Final = SharedMutex(remote.driver)
         """Shared by all that use the name of a directory, which would otherwise seem gone while it is renamed."""

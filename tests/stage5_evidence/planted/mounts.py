@@ -12,7 +12,7 @@ from fileserver.model.commands import CheckPrefix
 from fileserver.mount import contents, lease
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.edits import Edits
-from fileserver.mount.lease import Lease
+from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.tree import Tree
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
@@ -90,7 +90,7 @@ class RegainsLockThatWasTaken(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Believe that a resumed lease has all its claims."""
 
-        async def unchanged(resumed: Lease, _word: bytes) -> object:
+        async def unchanged(resumed: LeaseHolder, _word: bytes) -> object:
             return {**resumed.claims}
 
-        return patch.object(Lease, "_fetch_claims", unchanged)
+        return patch.object(LeaseHolder, "_fetch_claims", unchanged)
