@@ -330,7 +330,7 @@ def _wrong_blobs(server: SimulatedServer) -> str | None:
     lacking = [blob_id for blob_id in needed if not server.blob_files.is_intact(blob_id)]
     if (
         damaged := [blob_id for blob_id in lacking if not _had_last_copy(server, blob_id)]
-        or server.blobs.repairs.damaged
+        or server.blobs.states.damaged
     ):
         return f"{who} hasn't repaired {[*damaged]}"
     if unneeded := {*names} - {*map(file_name, (*needed, *restore.promised))}:

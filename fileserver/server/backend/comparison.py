@@ -152,7 +152,7 @@ class Comparison:
             if (loaded := await self._blobs.load_and_check(extent)) is not None:
                 self.unreadable = None
                 return loaded
-            if extent.blob.id in self._blobs.repairs.gone:  # The file has been deleted since the checkpoint.
+            if extent.blob.id in self._blobs.states.gone:  # The file has been deleted since the checkpoint.
                 self.unreadable = None
                 break
             self.unreadable = name.partition(SEPARATOR)[0]

@@ -15,7 +15,7 @@ from fileserver.model.blobs import BlobIds
 from fileserver.model.errors import Error, NotApplied, Reason
 from fileserver.server.backend.request_clock import RequestClock
 from fileserver.server.blobs.blob_store import BlobStore
-from fileserver.server.blobs.exchange import Source
+from fileserver.server.blobs.fetch_queue import Source
 from raftnode.node.node import Node
 
 ASK_AGAIN_US: Final = 500_000

@@ -14,6 +14,7 @@ from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
 from fileserver.server.backend.members import members_of
 from fileserver.server.backend.unavailability import election_obstacle
 from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.states import State
 from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.service.answer_times import AnswerTimes
@@ -118,11 +119,11 @@ def _space_of(store: Store, node: Node) -> Mapping[str, int]:
 def _content_of(blobs: BlobStore) -> Mapping[str, int]:
     """Return where this server has its large content, and what it lacks."""
     return {
-        "disk_bytes": blobs.writer.saved_bytes,
+        "disk_bytes": blobs.states.size_bytes[State.SAVED],
         "cached_bytes": blobs.cache.size_bytes,
-        "unsaved_bytes": blobs.writer.unsaved_bytes,
-        "missing_bytes": blobs.repairs.missing_bytes,
-        "damaged_files": len(blobs.repairs.damaged),
+        "unsaved_bytes": blobs.states.size_bytes[State.UNSAVED],
+        "missing_bytes": blobs.fetcher.missing_bytes,
+        "damaged_files": len(blobs.states.damaged),
     }
 
 
@@ -131,7 +132,7 @@ def _failure(node: Node, store: Store, blobs: BlobStore) -> Explained | None:
     if node.is_left_behind:
         return NotApplied(Reason.LEFT_BEHIND)
     if node.catching_up.look():
-        if (progress := blobs.repairs.progress) is not None:
+        if (progress := blobs.fetcher.progress) is not None:
             fetched_bytes = progress.total_bytes - progress.missing_bytes
             return NotApplied(Reason.FETCHING, (fetched_bytes >> 20, math.ceil(progress.total_bytes / (1 << 20))))
         return NotApplied(Reason.CATCHING_UP)

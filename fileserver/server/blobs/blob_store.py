@@ -8,7 +8,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -17,14 +17,15 @@ from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.distributor import BlobDistributor
-from fileserver.server.blobs.exchange import BlobExchange, Source
+from fileserver.server.blobs.exchange import BlobExchange
+from fileserver.server.blobs.fetch_queue import Fetch, FetchQueue, Source
 from fileserver.server.blobs.fetcher import FETCHERS, BlobFetcher
 from fileserver.server.blobs.messages import BlobList, Kind, decode
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import READERS, BlobReader, ReadCallback
 from fileserver.server.blobs.receiver import BlobReceiver
-from fileserver.server.blobs.repairs import Repairs
 from fileserver.server.blobs.scrubber import Scrubber
+from fileserver.server.blobs.states import BlobStates, Event, State
 from fileserver.server.blobs.sweeper import Sweeper
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.formats.batches import blobs_in
@@ -54,20 +55,24 @@ class BlobStore:
         self._options: Final = options
         self._runtime: Final = runtime
         self._say: Final = say
-        gone: set[BlobId] = set()
+        states, fetches = BlobStates(directory.recover()), FetchQueue(runtime)
+        self.states: Final = states
+        self._fetches: Final = fetches
         self.cache: Final = BlobCache(self._table, self._cache_limit_bytes)
-        self.writer: Final = BlobWriter(directory, store, self.cache, node, options, runtime, self._note_damage)
-        self.reader: Final = BlobReader(directory, self.cache, self.writer, runtime, self._note_damage)
-        self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, gone, runtime)
-        self.scrubber: Final = Scrubber(directory, store, node, self.cache, self.writer, self.reader, options, runtime)
-        new_fetcher = partial(BlobFetcher, store, self.exchange, self.reader, self.writer, runtime)
-        self.repairs: Final = Repairs(directory, store, node, self.writer, gone, new_fetcher, runtime, say)
-        self.receiver: Final = BlobReceiver(store, self.repairs.fetcher, self.writer, gone)
+        self.writer: Final = BlobWriter(directory, store, node, states, self.cache, fetches, options, runtime, say)
+        self.reader: Final = BlobReader(directory, states, self.cache, self.writer, runtime)
+        self.exchange: Final = BlobExchange(store, node, states, self.reader, runtime)
+        self.fetcher: Final = BlobFetcher(
+            store, node, states, fetches, self.exchange, self.reader, self.writer, runtime, say
+        )
+        self.scrubber: Final = Scrubber(directory, store, node, states, self.cache, self.reader, options, runtime)
+        self.receiver: Final = BlobReceiver(store, states, fetches, self.writer)
         self.distributor: Final = BlobDistributor(node, self.receiver, runtime)
-        self._sweeper: Final = Sweeper(node, self.writer, self.exchange, runtime, self._discard)
-        self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
-        self._table.on_promised, self.writer.on_done = self._promised, self.receiver.settle
-        self.repairs.expect(sorted(store.stagings.promised))
+        self._sweeper: Final = Sweeper(node, states, self.writer, self.exchange, runtime)
+        self._expect(store.stagings.promised)
+        # The store and the node exist first, because they load the snapshot.
+        self._table.on_sealed, self._table.on_promised = self._sealed, self._promised
+        self._table.on_freed = self.writer.release
         node.attach(self)
         node.disk_space.is_incomplete = True  # Until this server has found out.
         self._replay_with_saved_history(has_had_blobs=directory.exists())
@@ -88,9 +93,9 @@ class BlobStore:
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
-        workers = [self.reader.run] * READERS + [self.repairs.fetcher.run] * FETCHERS
-        repair = partial(self.repairs.run, self._options.repair_pause_us)
-        return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, repair, *workers
+        workers = [self.reader.run] * READERS + [self.fetcher.run] * FETCHERS
+        retry = partial(self.fetcher.retry, self._options.repair_pause_us)
+        return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, retry, *workers
 
     def turn(self) -> None:
         """Notice the blobs that have been freed, and the files that the log or a received snapshot has passed."""
@@ -99,7 +104,7 @@ class BlobStore:
         if self._store.sealer.next_number != self._next_number:
             self._next_number = self._store.sealer.next_number
             self.writer.look_again()
-        if self.repairs.expected or self.repairs.damaged or self.writer.unsaved or self._node.disk_space.is_incomplete:
+        if self.states.expected or self.states.damaged or self.states.unsaved or self._node.disk_space.is_incomplete:
             self._node.disk_space.is_incomplete = self._is_incomplete()
 
     def _is_incomplete(self) -> bool:
@@ -107,16 +112,17 @@ class BlobStore:
         if not (self.scrubber.has_checked_presence and self._node.has_caught_up_once):
             return True
         disk_space, promised = self._node.disk_space, self._store.stagings.promised
-        unsaved = self.writer.unsaved if disk_space.is_full or disk_space.is_incomplete else ()
-        return bool(self.repairs.damaged) or any(each not in promised for each in chain(self.repairs.expected, unsaved))
+        unsaved = self.states.unsaved if disk_space.is_full or disk_space.is_incomplete else ()
+        return bool(self.states.damaged) or any(each not in promised for each in chain(self.states.expected, unsaved))
 
     def _cache_limit_bytes(self) -> int:
-        uncached_bytes = self._store.table.resident_bytes + self._store.kept.resident_bytes + self.writer.unsaved_bytes
-        return self._options.memory_bytes - uncached_bytes
+        resident_bytes = self._store.table.resident_bytes + self._store.kept.resident_bytes
+        return self._options.memory_bytes - resident_bytes - self.states.size_bytes[State.UNSAVED]
 
     def _sealed(self, blob: Blob) -> None:
-        if not self._node.disk_space.is_full:
-            self.writer.distrust(blob.id)  # A file from before a restart may be damaged, and the log's copy will go.
+        if blob.id in self.states.saved and not self._node.disk_space.is_full:
+            # A file from before a restart may be damaged, and the log's copy will go.
+            self.writer.apply(Event.DROPPED, blob.id)
         self.writer.add(blob)
         self.created_bytes += blob.id.size
         if self._store.is_migrating:
@@ -124,7 +130,7 @@ class BlobStore:
             self.has_migrated.set()
 
     def _promised(self, blob: Blob) -> None:
-        self.repairs.expect([blob.id])
+        self.writer.apply(Event.PROMISED, blob.id)
         if not self._has_promised:
             self._has_promised = True
             is_outdated = self._store.saved_history_bytes not in (None, self._store.history.limit_bytes)
@@ -134,20 +140,11 @@ class BlobStore:
     def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
         """Take the bytes of a blob that this server has promised."""
         if not self._store.sealer.has_freed(blob_id):
-            self.repairs.expected.pop(blob_id, None)
             self.writer.add_blocks(blob_id, blocks)
 
-    def _freed(self, blob_id: BlobId) -> None:
-        self.repairs.forget(blob_id)
-        self.writer.release(blob_id)
-
-    def _note_damage(self, blob: Blob, why: str) -> None:
-        self.repairs.note_damage(blob, why)
-
-    def _discard(self, blob_id: BlobId) -> None:
-        if self._table.get(blob_id) is not None:
-            self.repairs.gone.add(blob_id)
-        self.writer.discard(blob_id)
+    def _expect(self, ids: Iterable[BlobId]) -> None:
+        for blob_id in sorted(ids):
+            self.writer.apply(Event.PROMISED, blob_id)
 
     # Reading
 
@@ -157,19 +154,15 @@ class BlobStore:
 
     def _fetch_unless_read(self, extent: Extent, done: ReadCallback, pieces: list[bytes] | None) -> None:
         if pieces is None:
-            self.repairs.fetcher.add_for_read(
-                extent.blob.id,
-                partial(self._read_if_fetched, extent, done),
-                lambda blocks: done(extent.from_blocks(dict(enumerate(blocks)))),
-            )
+            self._fetches.add(extent.blob.id, partial(self._read_if_fetched, extent, done), is_for_read=True)
         else:
             done(pieces)
 
-    def _read_if_fetched(self, extent: Extent, done: ReadCallback, outcome: Kind) -> None:
-        if outcome is Kind.BLOCKS:
+    def _read_if_fetched(self, extent: Extent, done: ReadCallback, fetch: Fetch) -> None:
+        if fetch.outcome is Kind.BLOCKS:
             self.load(extent, done)
         else:
-            done(None)
+            done(fetch.blocks and extent.from_blocks(dict(enumerate(fetch.blocks))))
 
     async def load_and_check(self, extent: Extent) -> list[bytes] | None:
         """Return what `load` would get, and check the file even if its bytes are in memory."""
@@ -204,7 +197,8 @@ class BlobStore:
 
     async def fetch(self, restore: StoreRestore) -> bool:
         """Get the blobs that a received snapshot names and this server lacks. Return False if that has failed."""
-        return await self.repairs.fetch_for(restore)
+        self._expect(restore.promised)
+        return await self.fetcher.fetch_all(restore.blobs)
 
     def obtain(self, payload: bytes, sender: int, done: Callable[[bool], None]) -> None:
         """Get the blobs that a batch names."""

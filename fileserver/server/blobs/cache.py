@@ -38,6 +38,12 @@ class BlobCache:
         """Stop counting a blob, and leave its blocks alone."""
         self.size_bytes -= self._sizes.pop(blob_id, 0)
 
+    def evict(self, blob_id: BlobId) -> None:
+        """Drop a blob's blocks from memory."""
+        self.forget(blob_id)
+        if (blob := self._table.get(blob_id)) is not None:
+            blob.blocks = {}
+
     def trim(self) -> None:
         """Evict blobs until the rest fits. A blob that was read recently gets a second chance."""
         limit_bytes = max(min(self._limit_bytes(), self.bytes_max), 0)
@@ -47,7 +53,5 @@ class BlobCache:
             if blob is not None and blob.was_read:
                 blob.was_read = False
                 self._sizes.move_to_end(blob_id)
-                continue
-            self.forget(blob_id)
-            if blob is not None:
-                blob.blocks = {}
+            else:
+                self.evict(blob_id)

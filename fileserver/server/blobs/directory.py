@@ -128,9 +128,12 @@ class BlobDirectory:
         """Remove files if they exist. Raises DiskFailed."""
         self._unlink(map(self.path_of, ids))
 
-    def remove_unfinished(self) -> None:
-        """Remove the file that was being written when the server ended, if any. Raises DiskFailed."""
+    def recover(self) -> set[BlobId]:
+        """Clean up after the server's last run, and return the blobs that have a durable file. Raises DiskFailed."""
         self._unlink([self.path / _TEMPORARY_NAME])
+        if ids := self.ids():
+            self.flush()  # The last run may have ended between a rename and its flush.
+        return ids
 
     def _unlink(self, paths: Iterable[Path]) -> None:
         for path in paths:

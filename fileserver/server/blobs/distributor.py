@@ -22,7 +22,7 @@ import attrs
 
 from fileserver.model.blobs import BlobIds
 from fileserver.server.blobs.condition import Condition
-from fileserver.server.blobs.exchange import Source
+from fileserver.server.blobs.fetch_queue import Source
 from fileserver.server.blobs.messages import BlobList, Step
 from fileserver.server.blobs.receiver import BlobReceiver
 from raftnode.node.node import Node

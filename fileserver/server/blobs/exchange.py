@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from functools import partial
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import Final
 
 import attrs
 
 from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.server.blobs.fetch_queue import Source
 from fileserver.server.blobs.messages import REQUESTS, BlobMessage, Kind
 from fileserver.server.blobs.reader import BlobReader
-from fileserver.server.blobs.writer import BlobWriter
+from fileserver.server.blobs.states import BlobStates
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Signal
@@ -25,14 +26,6 @@ TIMEOUT_US_MAX: Final = 60_000_000
 _TIMEOUT_FACTOR: Final = 4
 """An answer may take this many times as long as the last one."""
 _OVERDUE_MAX: Final = 256
-
-
-class Source(NamedTuple):
-    """The server to ask first."""
-
-    server: int
-    has_vouched: bool = False
-    """Whether it has sent an entry or a proposal that needs the blob, so that it must have had the blob."""
 
 
 @attrs.define(eq=False)
@@ -52,23 +45,13 @@ class _Request:
 class BlobExchange:
     """Both sides of fetching a blob."""
 
-    def __init__(
-        self,
-        store: Store,
-        node: Node,
-        reader: BlobReader,
-        writer: BlobWriter,
-        gone: Container[BlobId],
-        runtime: Runtime,
-    ) -> None:
-        """``gone`` has the blobs that other servers have called so."""
+    def __init__(self, store: Store, node: Node, states: BlobStates, reader: BlobReader, runtime: Runtime) -> None:
         self.fetched_bytes = 0
         """How much has been received since the start."""
         self._store: Final = store
         self._node: Final = node
         self._reader: Final = reader
-        self._has: Final = writer.has
-        self._gone: Final = gone
+        self._states: Final = states
         self._runtime: Final = runtime
         self._requests: Final[dict[tuple[int, BlobId], _Request]] = {}
         """By server and blob, oldest first."""
@@ -108,11 +91,11 @@ class BlobExchange:
     def _answer(self, sender: int, request: BlobMessage) -> None:
         sealer, blob_id = self._store.sealer, request.blob_id
         is_created = blob_id.number < sealer.next_number
-        if sealer.has_freed(blob_id) or blob_id in self._gone:
+        if sealer.has_freed(blob_id) or blob_id in self._states.gone:
             self._send(sender, request._replace(kind=Kind.GONE))
         elif request.kind is Kind.PROBE:
             self._send(sender, request._replace(kind=Kind.NEEDED if is_created else Kind.UNKNOWN))
-        elif self._has(blob_id):
+        elif self._states.has(blob_id):
             blob, start = sealer.table.open(blob_id), request.first * BLOCK_BYTES
             extent = blob.whole()[start : start + BLOCKS_PER_MESSAGE * BLOCK_BYTES]
             if blocks := extent.from_memory():

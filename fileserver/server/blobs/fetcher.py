@@ -1,137 +1,125 @@
-"""The queue of blobs to get from other servers, because their files are damaged or this server has never had them."""
+"""Gets the blobs that this server lacks from the others, no faster than they are saved."""
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from functools import partial
-from typing import Final, TypeAlias
+from itertools import islice
+from typing import Final
 
-from fileserver.model.blobs import BlobId
+import attrs
+
+from fileserver.model.blobs import Blob, BlobId
 from fileserver.server.blobs.condition import Condition
-from fileserver.server.blobs.exchange import BlobExchange, Source
+from fileserver.server.blobs.exchange import BlobExchange
+from fileserver.server.blobs.fetch_queue import Fetch, FetchQueue, Source
 from fileserver.server.blobs.messages import Kind
+from fileserver.server.blobs.progress import FetchProgress
 from fileserver.server.blobs.reader import BlobReader
+from fileserver.server.blobs.states import BlobStates, Event
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.store import Store
-from raftnode.runtime import Runtime
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime, Say
 
 FETCHERS: Final = 8
-
-FetchCallback: TypeAlias = Callable[[Kind], None]
-"""Gets `BLOCKS` if this server has the blob now, and otherwise why not (:meth:`BlobExchange.fetch`)."""
+_EXPECTED_AT_ONCE: Final = 1000
 
 
+@attrs.define(eq=False)
 class BlobFetcher:
-    """Fetches blobs, no faster than they are saved."""
+    """Works through the queue, and turns each outcome into an event."""
 
-    def __init__(
-        self,
-        store: Store,
-        exchange: BlobExchange,
-        reader: BlobReader,
-        writer: BlobWriter,
-        runtime: Runtime,
-        on_outcome: Callable[[BlobId, Kind], None],
-    ) -> None:
-        """``on_outcome`` is called after each attempt."""
-        self._store: Final = store
-        self._exchange: Final = exchange
-        self._reader: Final = reader
-        self._writer: Final = writer
-        self._runtime: Final = runtime
-        self._on_outcome: Final = on_outcome
-        self._queue: Final[OrderedDict[BlobId, None]] = OrderedDict()
-        self._callbacks: Final[dict[BlobId, list[FetchCallback]]] = {}
-        """For each blob that is queued or being fetched."""
-        self._sources: Final[dict[BlobId, Source]] = {}
-        self._borrowers: Final[dict[BlobId, list[Callable[[list[bytes]], None]]]] = {}
-        self._work: Final = Condition(runtime)
+    _store: Store
+    _node: Node
+    _states: BlobStates
+    _queue: FetchQueue
+    _exchange: BlobExchange
+    _reader: BlobReader
+    _writer: BlobWriter
+    _runtime: Runtime
+    _say: Say
+    progress: FetchProgress | None = attrs.field(default=None, init=False)
+    """Set while the blobs of a received snapshot are fetched."""
 
-    def add(self, blob_id: BlobId, done: FetchCallback | None = None, source: Source | None = None) -> None:
-        """Make one attempt to fetch a blob. It goes first if a caller waits for the outcome.
+    @property
+    def missing_bytes(self) -> int:
+        """How much this server still has to fetch for a received snapshot, and for finished uploads."""
+        late_bytes = sum(blob_id.size for blob_id in self._states.expected - self._store.stagings.promised)
+        return late_bytes + (0 if self.progress is None else self.progress.missing_bytes)
 
-        A blob with a ``source`` belongs to an upload, and the store needn't know it yet. It keeps its place, unless an
-        entry is waiting for it.
+    async def fetch_all(self, blobs: Collection[Blob]) -> bool:
+        """Get the missing blobs of a snapshot, a few at a time. Return False once one is temporarily unavailable.
+
+        A blob that even the leader can't read counts as damage. Waiting for it would keep this server from helping
+        with all other files, and from voting to delete that one.
         """
-        if blob_id not in self._callbacks:
-            self._callbacks[blob_id], self._queue[blob_id] = [], None
-            self._work.notify_all()
-        if done is not None:
-            self._callbacks[blob_id].append(done)
-        if source is not None and (source.has_vouched or blob_id not in self._sources):
-            self._sources[blob_id] = source
-        if done is not None and (source is None or source.has_vouched) and blob_id in self._queue:
-            self._queue.move_to_end(blob_id, last=False)
+        missing = [blob.id for blob in blobs if not self._states.has(blob.id)]
+        if not missing:
+            return True
+        total_bytes = sum(blob.id.size for blob in blobs)
+        progress = self.progress = FetchProgress(missing, total_bytes, self._runtime.now_us, self._say)
+        waiting, outcomes, finished = set[BlobId](), set[Kind](), Condition(self._runtime)
 
-    def add_for_read(self, blob_id: BlobId, done: FetchCallback, lend: Callable[[list[bytes]], None]) -> None:
-        """Fetch a blob as `add` does. If there is no room to save it, pass its blocks to ``lend`` instead."""
+        def done(fetch: Fetch) -> None:
+            waiting.remove(fetch.blob_id)
+            outcomes.add(fetch.outcome)
+            if fetch.outcome is not Kind.UNKNOWN:
+                progress.note_done(fetch.blob_id)
+            finished.notify_all()
 
-        def lent(blocks: list[bytes]) -> None:
-            self._callbacks[blob_id].remove(done)
-            lend(blocks)
-
-        self.add(blob_id, done)
-        self._borrowers.setdefault(blob_id, []).append(lent)
-
-    async def fetch_all(self, ids: Collection[BlobId]) -> bool:
-        """Fetch blobs, a few at a time. Return False as soon as one is temporarily unavailable."""
-        waiting: set[BlobId] = set()
-        outcomes: set[Kind] = set()
-        progress = Condition(self._runtime)
-
-        def done(blob_id: BlobId, outcome: Kind) -> None:
-            waiting.remove(blob_id)
-            outcomes.add(outcome)
-            progress.notify_all()
-
-        for blob_id in ids:
-            await progress.wait_for(lambda: len(waiting) < FETCHERS)
-            if Kind.UNKNOWN in outcomes:
-                break
-            waiting.add(blob_id)
-            self.add(blob_id, partial(done, blob_id))
-        await progress.wait_for(lambda: not waiting)
+        try:
+            for blob_id in missing:
+                await finished.wait_for(lambda: len(waiting) < FETCHERS)
+                if Kind.UNKNOWN in outcomes:
+                    break
+                waiting.add(blob_id)
+                self._queue.add(blob_id, done)
+            await finished.wait_for(lambda: not waiting)
+        finally:
+            self.progress = None
         return Kind.UNKNOWN not in outcomes
+
+    async def retry(self, pause_us: int) -> None:
+        """Keep asking for the damaged and expected blobs that no other server has sent, until cancelled."""
+        while True:
+            await self._runtime.sleep(pause_us)
+            for blob_id in (*self._states.damaged, *islice(self._states.expected, _EXPECTED_AT_ONCE)):
+                self._queue.add(blob_id)
 
     async def run(self) -> None:
         """Fetch one blob after the other, until cancelled. Several tasks can do so."""
         while True:
-            await self._work.wait_for(lambda: self._queue)
-            await self._attempt(self._queue.popitem(last=False)[0])
+            await self._attempt(await self._queue.take())
 
-    async def _attempt(self, blob_id: BlobId) -> None:
-        source = self._sources.get(blob_id)
-        outcome = await self._fetch(blob_id, source)
-        if (latest := self._sources.pop(blob_id, None)) != source and outcome is not Kind.BLOCKS:
-            outcome = await self._fetch(blob_id, latest)  # It may have been asked too early.
-            self._sources.pop(blob_id, None)
-        self._borrowers.pop(blob_id, None)
-        self._on_outcome(blob_id, outcome)
-        for done in self._callbacks.pop(blob_id):
-            done(outcome)
+    async def _attempt(self, fetch: Fetch) -> None:
+        source = fetch.source
+        fetch.outcome = await self._fetch(fetch)
+        if fetch.source != source and fetch.outcome is not Kind.BLOCKS:
+            fetch.outcome = await self._fetch(fetch)  # The new source may have been asked too early.
+        if fetch.outcome is not Kind.BLOCKS and self._store.sealer.table.get(fetch.blob_id) is not None:
+            self._note_failure(fetch.blob_id, fetch.outcome)
+        self._queue.finish(fetch)
 
-    async def _fetch(self, blob_id: BlobId, source: Source | None) -> Kind:
-        writer = self._writer
+    async def _fetch(self, fetch: Fetch) -> Kind:
+        writer, blob_id, source = self._writer, fetch.blob_id, fetch.source
         await writer.throttle()
         if not self._is_wanted(blob_id, source):
             return Kind.GONE
-        if writer.has(blob_id):
+        if self._states.has(blob_id):
             return Kind.BLOCKS
         lacks_room = writer.is_behind and writer.disk_full is not None
-        if lacks_room and blob_id not in self._borrowers:
+        if lacks_room and not fetch.is_for_read:
             return Kind.UNKNOWN
         found = await self._exchange.fetch(blob_id, source)
         if isinstance(found, Kind):  # The read error may have passed, or an operator has put the file back.
-            found = await self._reader.read_distrusted(blob_id) or found
+            found = await self._reader.read_damaged(blob_id) or found
         if isinstance(found, Kind):
             return found
         if not self._is_wanted(blob_id, source):
             return Kind.GONE
         if lacks_room:
-            while borrowers := self._borrowers.pop(blob_id, None):
-                for lend in borrowers:
-                    lend(found)
+            fetch.blocks = found
             return Kind.UNKNOWN
         # Clients read from the server that they have written to. Filling all caches would take a third of the time.
         writer.add_blocks(blob_id, found, caches=source is None)
@@ -140,3 +128,19 @@ class BlobFetcher:
     def _is_wanted(self, blob_id: BlobId, source: Source | None) -> bool:
         sealer = self._store.sealer
         return sealer.table.get(blob_id) is not None if source is None else not sealer.has_freed(blob_id)
+
+    def _note_failure(self, blob_id: BlobId, outcome: Kind) -> None:
+        if outcome is Kind.GONE:
+            self._writer.apply(Event.CALLED_GONE, blob_id)
+        elif blob_id not in self._states.damaged and (outcome is Kind.DAMAGED or self._is_overdue(blob_id)):
+            # A leader that has just started may not know yet that a committed change has freed it.
+            self._node.read_barrier(partial(self._note_if_needed, blob_id))
+
+    def _is_overdue(self, blob_id: BlobId) -> bool:
+        is_finished = blob_id in self._states.expected and blob_id not in self._store.stagings.promised
+        return is_finished and blob_id.number < self._store.sealer.next_number and not self._node.disk_space.is_full
+
+    def _note_if_needed(self, blob_id: BlobId) -> None:
+        blob = self._store.sealer.table.get(blob_id)
+        if blob is not None and blob_id not in self._store.stagings.promised:
+            self._writer.repair(Event.FETCH_FAILED, blob, "it is missing, and the leader can't send a copy")

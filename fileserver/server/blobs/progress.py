@@ -18,7 +18,7 @@ class FetchProgress:
         """``total_bytes`` includes the blobs that the server has already."""
         self.total_bytes: Final = total_bytes
         self.missing_bytes = sum(blob_id.size for blob_id in missing)
-        self._missing: Final = set(missing)
+        self._missing_count = len(missing)
         self._now_us: Final = now_us
         self._say: Final = say
         self._logged_us = 0
@@ -26,12 +26,11 @@ class FetchProgress:
 
     def note_done(self, blob_id: BlobId) -> None:
         """Note that a blob was fetched, or isn't waited for any more."""
-        if blob_id in self._missing:
-            self._missing.remove(blob_id)
-            self.missing_bytes -= blob_id.size
-            if self._now_us() >= self._logged_us + LOG_EVERY_US:
-                self._log()
+        self._missing_count -= 1
+        self.missing_bytes -= blob_id.size
+        if self._now_us() >= self._logged_us + LOG_EVERY_US:
+            self._log()
 
     def _log(self) -> None:
         self._logged_us = self._now_us()
-        self._say("fetching content", files=len(self._missing), bytes=self.missing_bytes, total_bytes=self.total_bytes)
+        self._say("fetching content", files=self._missing_count, bytes=self.missing_bytes, total_bytes=self.total_bytes)

@@ -11,6 +11,7 @@ from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.states import BlobStates, Event
 from fileserver.server.blobs.writer import RETRY_US, BlobWriter
 from raftnode.runtime import Runtime
 from raftnode.storage.filesystem import OpenMode
@@ -25,20 +26,15 @@ class BlobReader:
     """Reads what this server has, and reports what it should have and hasn't."""
 
     def __init__(
-        self,
-        directory: BlobDirectory,
-        cache: BlobCache,
-        writer: BlobWriter,
-        runtime: Runtime,
-        on_damage: Callable[[Blob, str], None],
+        self, directory: BlobDirectory, states: BlobStates, cache: BlobCache, writer: BlobWriter, runtime: Runtime
     ) -> None:
         self.read_bytes = 0
         """How much has been read from disk since the start."""
         self._directory: Final = directory
+        self._states: Final = states
         self._cache: Final = cache
         self._writer: Final = writer
         self._runtime: Final = runtime
-        self._on_damage: Final = on_damage
         self._queue: Final[deque[tuple[Extent, ReadCallback, bool]]] = deque()
         self._work: Final = Condition(runtime)
 
@@ -61,7 +57,7 @@ class BlobReader:
                 self.keep(extent.blob, blocks)
         done(pieces or extent.from_memory())
 
-    async def read_distrusted(self, blob_id: BlobId) -> list[bytes] | None:
+    async def read_damaged(self, blob_id: BlobId) -> list[bytes] | None:
         """Return the blocks of a file that was missing or damaged, if it is intact now."""
         found = await self._runtime.run_blocking(self._read, blob_id, blob_id.block_numbers, OpenMode.VERIFY)
         return [*found.values()] if isinstance(found, dict) else None
@@ -80,21 +76,20 @@ class BlobReader:
 
     def keep(self, blob: Blob, blocks: dict[int, bytes]) -> None:
         """Put blocks into the cache, unless their file has turned out to be damaged since they were read."""
-        if blob.id in self._writer.saved:
+        if blob.id in self._states.saved:
             self._cache.add(blob, blocks)
 
     async def read_file(self, blob: Blob, numbers: range, mode: OpenMode = OpenMode.READ) -> dict[int, bytes] | None:
         """Read blocks from their file even if they are in memory. Return None if there is no intact file."""
-        while blob.id in self._writer.saved:
+        while blob.id in self._states.saved:
             found = await self._runtime.run_blocking(self._read, blob.id, numbers, mode)
             if isinstance(found, dict):
                 self.read_bytes += sum(map(len, found.values()))
                 return found
             if found is not None:
-                if blob.id in self._writer.saved:  # Otherwise another read has reported it.
-                    self._on_damage(blob, found)
+                if blob.id in self._states.saved:  # Otherwise another read has reported it.
+                    self._writer.repair(Event.READ_FAILED, blob, found)
                 return None
             await self._runtime.sleep(RETRY_US)
-        if blob.id not in self._writer.unsaved:
-            self._on_damage(blob, "it is missing")
+        self._writer.repair(Event.READ_FAILED, blob, "it is missing")
         return None

@@ -6,15 +6,15 @@ sender's, and only falls behind.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 import attrs
 
 from fileserver.model.blobs import BlobId
-from fileserver.server.blobs.exchange import Source
-from fileserver.server.blobs.fetcher import BlobFetcher
+from fileserver.server.blobs.fetch_queue import FetchQueue, Source
 from fileserver.server.blobs.messages import Kind
+from fileserver.server.blobs.states import BlobStates
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.store import Store
 
@@ -32,13 +32,12 @@ class _Order:
 
 @attrs.define(eq=False)
 class BlobReceiver:
-    """Connects the fetcher to the writer, which has to call `settle`."""
+    """Follows blobs through the fetcher and the writer."""
 
     _store: Store
-    _fetcher: BlobFetcher
+    _states: BlobStates
+    _fetches: FetchQueue
     _writer: BlobWriter
-    _gone: Container[BlobId]
-    _writing: dict[BlobId, list[_Order]] = attrs.field(factory=dict, init=False)
 
     def obtain(
         self,
@@ -58,18 +57,13 @@ class BlobReceiver:
             return
         order = _Order({*missing}, {*missing}, source, arrived, done)
         for blob_id in missing:
-            if self._writer.has(blob_id):
+            if self._states.has(blob_id):
                 self._fetched(order, blob_id, Kind.BLOCKS)
             else:
-                self._fetcher.add(blob_id, partial(self._fetched, order, blob_id), source)
-
-    def settle(self, blob_id: BlobId) -> None:
-        """Note that the writer is done with a blob."""
-        for order in self._writing.pop(blob_id, ()):
-            self._finish(order, blob_id, has_succeeded=self._is_settled(blob_id))
+                self._fetches.add(blob_id, lambda fetch: self._fetched(order, fetch.blob_id, fetch.outcome), source)
 
     def _is_settled(self, blob_id: BlobId) -> bool:
-        return blob_id in self._writer.saved or blob_id in self._gone or self._store.sealer.has_freed(blob_id)
+        return blob_id in self._states.saved or blob_id in self._states.gone or self._store.sealer.has_freed(blob_id)
 
     def _fetched(self, order: _Order, blob_id: BlobId, outcome: Kind) -> None:
         # Waiting for a blob that even the sender of its entry has lost would stop all other changes too.
@@ -78,13 +72,14 @@ class BlobReceiver:
             order.unfetched.remove(blob_id)
             if not order.unfetched:
                 order.arrived()
-        if blob_id in self._writer.unsaved:
-            self._writing.setdefault(blob_id, []).append(order)
+        if blob_id in self._states.unsaved:
+            self._writer.after_write(blob_id, partial(self._finish, order, blob_id))
         else:
-            self._finish(order, blob_id, has_succeeded=is_excused or self._is_settled(blob_id))
+            self._finish(order, blob_id, is_excused=is_excused)
 
-    def _finish(self, order: _Order, blob_id: BlobId, *, has_succeeded: bool) -> None:
+    def _finish(self, order: _Order, blob_id: BlobId, *, is_excused: bool = False) -> None:
         if blob_id in order.unsaved:
+            has_succeeded = is_excused or self._is_settled(blob_id)
             order.unsaved -= {blob_id} if has_succeeded else {*order.unsaved}
             if not order.unsaved:
                 order.done(has_succeeded)

@@ -17,7 +17,7 @@ from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
-from fileserver.server.blobs.writer import BlobWriter
+from fileserver.server.blobs.states import BlobStates
 from fileserver.store.content.blob_table import SLICES
 from fileserver.store.store import Store
 from raftnode.node.node import Node
@@ -34,8 +34,8 @@ class Scrubber:
     _directory: BlobDirectory
     _store: Store
     _node: Node
+    _states: BlobStates
     _cache: BlobCache
-    _writer: BlobWriter
     _reader: BlobReader
     _options: BlobOptions
     _runtime: Runtime
@@ -47,10 +47,10 @@ class Scrubber:
     async def run(self) -> None:
         """Make rounds until cancelled. Raises DiskFailed."""
         table, run_blocking = self._store.sealer.table, self._runtime.run_blocking
-        first = await run_blocking(self._directory.read_scrub_position) % SLICES if self._writer.saved else 0
+        first = await run_blocking(self._directory.read_scrub_position) % SLICES if self._states.saved else 0
         while True:
             end = SLICES
-            if has_blobs := table.count or self._writer.saved:
+            if has_blobs := table.count or self._states.saved:
                 await self._catch_up()
                 await self._check_presence()
             self.has_checked_presence = True
@@ -72,10 +72,10 @@ class Scrubber:
         """Report the missing files of all slices, which needs no disk."""
         for number in range(SLICES):
             ids = self._store.sealer.table.ids_in(number)
-            if missing := [*filterfalse(self._writer.has, ids)]:
+            if missing := [*filterfalse(self._states.has, ids)]:
                 await self._catch_up()  # The last wait may have begun long before a snapshot brought these blobs.
             for count, blob_id in enumerate(missing, 1):
-                if not self._writer.has(blob_id):
+                if not self._states.has(blob_id):
                     await self._check(blob_id)
                 if count % _REPORTED_AT_ONCE == 0:
                     await self._runtime.sleep(0)
@@ -89,7 +89,7 @@ class Scrubber:
             if read_bytes >= self._options.scrubbed_at_once_bytes:
                 return number
             for blob_id in self._store.sealer.table.ids_in(number):
-                if blob_id in self._writer.saved:
+                if blob_id in self._states.saved:
                     await self._check(blob_id)
                     read_bytes += blob_id.size
                     await self._runtime.sleep(blob_id.size * 1_000_000 // self._options.scrubbed_bytes_per_second)

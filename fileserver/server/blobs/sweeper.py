@@ -6,14 +6,13 @@ the leader which of its blobs are gone. It answers no read until it has applied 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.messages import Kind
+from fileserver.server.blobs.states import BlobStates
 from fileserver.server.blobs.writer import BlobWriter
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
@@ -25,13 +24,13 @@ PAUSE_FACTOR: Final = 4
 
 @attrs.frozen
 class Sweeper:
-    """Finds the blobs that are gone, and reports each to ``on_gone``."""
+    """Finds the blobs that are gone, and has the writer remove them."""
 
     _node: Node
+    _states: BlobStates
     _writer: BlobWriter
     _exchange: BlobExchange
     _runtime: Runtime
-    _on_gone: Callable[[BlobId], None]
 
     async def run(self) -> None:
         """Make passes whenever the disk is full and this server is behind, until cancelled."""
@@ -46,10 +45,10 @@ class Sweeper:
     async def _sweep(self) -> None:
         raft = self._node.raft
         # The unsaved ones go first, or they would take the space that becomes free.
-        for blob_id in [*self._writer.unsaved, *self._writer.saved]:
+        for blob_id in [*self._states.unsaved, *self._states.saved]:
             leader = None if raft.is_leader else raft.leader_id
             answer = None if leader is None else await self._exchange.probe(leader, blob_id)
             if answer is None:
                 return
             if answer is Kind.GONE:
-                self._on_gone(blob_id)
+                self._writer.sweep(blob_id)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from heapq import heappop, heappush
 from typing import Final, TypeAlias
 
@@ -20,10 +21,12 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.fetch_queue import FetchQueue
 from fileserver.server.blobs.options import BlobOptions
+from fileserver.server.blobs.states import BlobStates, Event, State
 from fileserver.store.store import Store
 from raftnode.node.node import Node
-from raftnode.runtime import Runtime
+from raftnode.runtime import Runtime, Say
 from raftnode.storage.errors import DiskFull
 
 RETRY_US: Final = 250_000
@@ -33,99 +36,108 @@ _Batch: TypeAlias = Sequence[tuple[BlobId, Sequence[bytes]]]
 
 
 class BlobWriter:
-    """Changes the directory, in one task. The attributes are for reading only."""
+    """Acts on each change of a blob's state, and changes the directory in one task. The attributes are read-only."""
 
     def __init__(
         self,
         directory: BlobDirectory,
         store: Store,
-        cache: BlobCache,
         node: Node,
+        states: BlobStates,
+        cache: BlobCache,
+        fetches: FetchQueue,
         options: BlobOptions,
         runtime: Runtime,
-        on_damage: Callable[[Blob, str], None],
+        say: Say,
     ) -> None:
-        """List the directory. ``on_damage`` is called for a blob that was damaged in memory. Raises DiskFailed."""
-        directory.remove_unfinished()
-        self.saved: Final = directory.ids()
-        """The blobs that have a durable file which isn't known to be damaged."""
-        if self.saved:
-            directory.flush()  # The last run may have ended between a rename and its flush.
-        self.on_done: Callable[[BlobId], None] = lambda _id: None
-        """Called when a blob has been written or given up."""
-        self.saved_bytes = sum(blob_id.size for blob_id in self.saved)
-        self.unsaved: Final[OrderedDict[BlobId, None]] = OrderedDict()
-        """The blobs that are only in memory, oldest first."""
-        self.unsaved_bytes = 0
         self.is_behind = False
         """Whether more is unsaved than should be."""
         self.disk_full: DiskFull | None = None
+        self.damage_count = 0
+        """How many damaged or missing files have been found since the start."""
+        self.repair_count = 0
         self._directory: Final = directory
         self._store: Final = store
         self._table: Final = store.sealer.table
-        self._cache: Final = cache
         self._node: Final = node
+        self._states: Final = states
+        self._cache: Final = cache
+        self._fetches: Final = fetches
         self._options: Final = options
         self._runtime: Final = runtime
-        self._on_damage: Final = on_damage
-        self._unused: Final = sorted(blob_id for blob_id in self.saved if self._table.get(blob_id) is None)
+        self._say: Final = say
+        self._unused: Final = sorted(blob_id for blob_id in states.saved if self._table.get(blob_id) is None)
         """A heap of blobs that nothing referred to when they were added."""
         self._garbage: Final[OrderedDict[BlobId, int]] = OrderedDict()
         """Blobs that won't be needed again, each with the index up to which the log has to be saved first."""
-        self._discarded: Final[list[BlobId]] = []
+        self._swept: Final[list[BlobId]] = []
         self._early: Final[dict[BlobId, Blob]] = {}
         """Keeps the unsaved blobs alive that the log has yet to create."""
-        self._uncached: Final[set[BlobId]] = set()
+        self._after_write: Final[dict[BlobId, list[Callable[[], None]]]] = {}
         self._work: Final = Condition(runtime)
         self._progress: Final = Condition(runtime)
 
-    def has(self, blob_id: BlobId) -> bool:
-        """Return whether a blob is saved, or about to be."""
-        return blob_id in self.saved or blob_id in self.unsaved
+    def apply(self, event: Event, blob_id: BlobId) -> bool:
+        """Change a blob's state, and do what follows from that. Return False if the event changes nothing."""
+        old = self._states.apply(event, blob_id)
+        if old is State.DAMAGED and self._states.has(blob_id):
+            self.repair_count += 1
+            self._say("content repaired", path=str(self._directory.path_of(blob_id)))
+        if old is State.UNSAVED:
+            self._early.pop(blob_id, None)
+            self._limit_unsaved()
+            for done in self._after_write.pop(blob_id, ()):
+                done()
+        return old is not None
 
     def add(self, blob: Blob) -> None:
         """Save a blob that is in memory, unless it has a file."""
-        if blob.id in self.saved:
-            self._cache.add(blob)
-        elif blob.id not in self.unsaved:
+        if self.apply(Event.ARRIVED, blob.id):
             self._cache.forget(blob.id)
-            self.unsaved[blob.id] = None
-            self._count_unsaved(blob.id.size)
+            self._limit_unsaved()
             self._work.notify_all()
+        elif blob.id in self._states.saved:
+            self._cache.add(blob)
 
     def add_blocks(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Save a blob with these bytes, unless it has a file. Afterwards it stays in memory only if it ``caches``."""
         blob = self._table.open(blob_id)
         blob.blocks = dict(enumerate(blocks))
         self.add(blob)
-        if blob_id in self.unsaved:
+        if blob_id in self._states.unsaved:
             if blob_id.number >= self._store.sealer.next_number:
                 self._early[blob_id] = blob
             if not caches:
-                self._uncached.add(blob_id)
+                self.after_write(blob_id, partial(self._cache.evict, blob_id))
 
-    def distrust(self, blob_id: BlobId) -> None:
-        """Note that a blob's file is damaged or missing."""
-        if blob_id in self.saved:
-            self.saved.remove(blob_id)
-            self.saved_bytes -= blob_id.size
+    def after_write(self, blob_id: BlobId, done: Callable[[], None]) -> None:
+        """Call back when an unsaved blob has been written or given up."""
+        self._after_write.setdefault(blob_id, []).append(done)
+
+    def repair(self, event: Event, blob: Blob, why: str) -> None:
+        """Replace a blob's file if a failed read or fetch makes the blob damaged."""
+        if self.apply(event, blob.id):
+            self.damage_count += 1
+            self._say("content is damaged: fetching it again", path=str(self._directory.path_of(blob.id)), why=why)
+            if blob.is_in_memory:
+                self.add(blob)
+            else:
+                self._fetches.add(blob.id)
 
     def release(self, blob_id: BlobId) -> None:
         """Note that nothing refers to a blob any more."""
         self._cache.forget(blob_id)
-        self._dequeue(blob_id)
+        self.apply(Event.FREED, blob_id)
         self._garbage.pop(blob_id, None)  # It has been used since, so an earlier index is not enough.
         heappush(self._unused, blob_id)
         self._work.notify_all()
 
-    def discard(self, blob_id: BlobId) -> None:
+    def sweep(self, blob_id: BlobId) -> None:
         """Give up a blob that a committed change has freed, although this server has yet to apply that."""
-        self._cache.forget(blob_id)
-        self._dequeue(blob_id)
-        self.distrust(blob_id)
-        if (blob := self._table.get(blob_id)) is not None:
-            blob.blocks = {}
-        self._discarded.append(blob_id)
+        self._cache.evict(blob_id)
+        # Only being freed ends the state GONE, and a blob that nothing refers to won't be freed again.
+        self.apply(Event.DROPPED if self._table.get(blob_id) is None else Event.SWEPT, blob_id)
+        self._swept.append(blob_id)
         self._work.notify_all()
 
     async def throttle(self) -> None:
@@ -135,9 +147,9 @@ class BlobWriter:
 
     async def flush(self) -> None:
         """Wait until all blobs that exist now are durable, or won't be needed after a crash. Raises DiskFull."""
-        waiting = deque(self.unsaved)
+        waiting = deque(self._states.unsaved)
         while waiting:
-            if waiting[0] not in self.unsaved:
+            if waiting[0] not in self._states.unsaved:
                 waiting.popleft()
             elif self.disk_full is not None:
                 raise DiskFull(str(self.disk_full))
@@ -157,7 +169,7 @@ class BlobWriter:
             has_written = await self._write_unsaved()
             self._progress.notify_all()
             if not (has_removed or has_written):
-                await self._work.wait(RETRY_US if self._garbage or self.unsaved else None)
+                await self._work.wait(RETRY_US if self._garbage or self._states.unsaved else None)
 
     def look_again(self) -> None:
         """Look for garbage, because the log may have passed the numbers of unused files."""
@@ -168,18 +180,10 @@ class BlobWriter:
 
     # Writing
 
-    def _count_unsaved(self, growth_bytes: int) -> None:
-        self.unsaved_bytes += growth_bytes
-        self.is_behind = self.unsaved_bytes > self._options.unsaved_bytes_max
-        self._node.set_saturated(self.unsaved_bytes > 2 * self._options.unsaved_bytes_max)
-
-    def _dequeue(self, blob_id: BlobId) -> None:
-        if blob_id in self.unsaved:
-            del self.unsaved[blob_id]
-            self._early.pop(blob_id, None)
-            self._uncached.discard(blob_id)
-            self._count_unsaved(-blob_id.size)
-            self.on_done(blob_id)
+    def _limit_unsaved(self) -> None:
+        unsaved_bytes = self._states.size_bytes[State.UNSAVED]
+        self.is_behind = unsaved_bytes > self._options.unsaved_bytes_max
+        self._node.set_saturated(unsaved_bytes > 2 * self._options.unsaved_bytes_max)
 
     async def _write_unsaved(self) -> bool:
         """Write a batch, and return whether that has worked."""
@@ -203,7 +207,7 @@ class BlobWriter:
 
     def _next_batch(self) -> _Batch:
         batch, room_bytes = [], self._options.written_at_once_bytes
-        for blob_id in self.unsaved:
+        for blob_id in self._states.unsaved:
             if (blob := self._table.get(blob_id)) is not None:
                 batch.append((blob_id, [*map(blob.blocks.__getitem__, blob_id.block_numbers)]))
                 room_bytes -= blob_id.size
@@ -227,19 +231,14 @@ class BlobWriter:
                 outcomes += written
 
     def _written(self, blob_id: BlobId, damage: str) -> None:
-        if not damage and blob_id not in self.saved:
-            self.saved.add(blob_id)
-            self.saved_bytes += blob_id.size
-        is_dropped = damage or blob_id in self._uncached
-        self._dequeue(blob_id)
+        self.apply(Event.DROPPED if damage else Event.WRITTEN, blob_id)
         if (blob := self._table.get(blob_id)) is None:
             return
-        if is_dropped:
-            blob.blocks = {}
-        else:
-            self._cache.add(blob)
         if damage:
-            self._on_damage(blob, damage)
+            self._cache.evict(blob_id)
+            self.repair(Event.READ_FAILED, blob, damage)
+        elif blob.blocks:
+            self._cache.add(blob)
 
     # Removing
 
@@ -250,12 +249,12 @@ class BlobWriter:
 
     async def _remove_garbage(self) -> bool:
         """Remove some files, and return whether there were any."""
-        ids = [blob_id for blob_id in self._discarded if not self.has(blob_id)]
-        self._discarded.clear()
+        ids = [blob_id for blob_id in self._swept if not self._states.has(blob_id)]
+        self._swept.clear()
         while self._garbage and self._is_saved(next(iter(self._garbage.values()))) and len(ids) < _FILES_AT_ONCE:
             blob_id, _ = self._garbage.popitem(last=False)
             if self._table.get(blob_id) is None:  # Otherwise the log or a received snapshot has created it again.
-                self.distrust(blob_id)
+                self.apply(Event.DROPPED, blob_id)
                 ids.append(blob_id)
         if ids:
             await self._runtime.run_blocking(self._directory.remove, ids)

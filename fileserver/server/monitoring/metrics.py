@@ -172,8 +172,8 @@ class Metrics(Collector):
         for key, value in content.items():
             yield _gauge(f"quintet_content_{key}", CONTENT_HELP[key], value)
         for name, what, count in (
-            ("damage", "Files of large content that were found damaged or missing.", blobs.repairs.damage_count),
-            ("repairs", "Damaged or missing files of large content that were replaced.", blobs.repairs.repair_count),
+            ("damage", "Files of large content that were found damaged or missing.", blobs.writer.damage_count),
+            ("repairs", "Damaged or missing files of large content that were replaced.", blobs.writer.repair_count),
             ("read_bytes", "Large content that was read from disk, also to check it.", blobs.reader.read_bytes),
             ("fetched_bytes", "Large content that was fetched from other servers.", blobs.exchange.fetched_bytes),
             ("scrubs", "Completed checks of all large content on disk.", blobs.scrubber.passes),

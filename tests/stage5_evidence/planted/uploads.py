@@ -48,7 +48,7 @@ class BlobAcknowledgedUnflushed(_UploadBug):
     def patched(self) -> AbstractContextManager[object]:
         """Take a blob for saved as soon as it has arrived."""
         is_settled = BlobReceiver._is_settled
-        return patch.object(BlobReceiver, "_is_settled", lambda it, blob: it._writer.has(blob) or is_settled(it, blob))
+        return patch.object(BlobReceiver, "_is_settled", lambda it, blob: it._states.has(blob) or is_settled(it, blob))
 
 
 class UnansweredFetchExcused(_UploadBug):

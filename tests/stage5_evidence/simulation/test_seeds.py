@@ -66,7 +66,7 @@ def test_large_content_is_read_from_disk_and_repaired_in_a_repeatable_way() -> N
     simulation.run(trial.duration_us)
     simulation.drop()
     assert simulation.environment.events["loaded"]
-    assert sum(server.blobs.repairs.repair_count for server in simulation.servers.values())
+    assert sum(server.blobs.writer.repair_count for server in simulation.servers.values())
     assert run(trial).digest == simulation.environment.digest
 
 

@@ -42,14 +42,14 @@ def test_any_blocks_can_be_read(directory: BlobDirectory) -> None:
 
 def test_what_a_crash_has_left_of_a_write_can_be_removed() -> None:
     disk, directory = on_simulated_disk()
-    directory.remove_unfinished()
+    directory.recover()
     directory.write(ID, BLOCKS)
     disk.crash_at_call = disk.call_count + 2
     with pytest.raises(SimulatedCrash):
         directory.write(ID._replace(number=8), BLOCKS)
     disk.process_killed()
     assert len(disk.names(directory.path)) == 2
-    directory.remove_unfinished()
+    directory.recover()
     assert disk.names(directory.path) == [directory.path_of(ID).name]
 
 

@@ -13,9 +13,11 @@ from crc32c import crc32c
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.fetch_queue import FetchQueue
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.scrubber import Scrubber
+from fileserver.server.blobs.states import BlobStates
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.content.blob_table import SLICES
 from fileserver.store.store import Store
@@ -51,19 +53,21 @@ async def at_once(function, *arguments):
 
 async def scrub(directory: Directory, rounds: int, files_at_once: int) -> tuple[int, list[BlobId]]:
     """Start as a server does, and return the number of passes and the damaged blobs after some rounds."""
-    store, damaged, runtime = Store(), [], TrioRuntime(at_once)
+    store, states, runtime = Store(), BlobStates(directory.recover()), TrioRuntime(at_once)
     store.sealer.next_number = len(IDS) + 1
     blobs = [*map(store.sealer.table.open, IDS)]
     node = SimpleNamespace(read_barrier=lambda passed: passed())
     options = BlobOptions(memory_bytes=0, scrubbed_at_once_bytes=files_at_once * len(DATA))
     cache = BlobCache(store.sealer.table, lambda: 0)
-    writer = BlobWriter(directory, store, cache, node, options, runtime, print)
-    reader = BlobReader(directory, cache, writer, runtime, lambda blob, _why: damaged.append(blob.id))
-    scrubber = Scrubber(directory, store, node, cache, writer, reader, options, runtime)
+    writer = BlobWriter(
+        directory, store, node, states, cache, FetchQueue(runtime), options, runtime, lambda *_, **__: None
+    )
+    reader = BlobReader(directory, states, cache, writer, runtime)
+    scrubber = Scrubber(directory, store, node, states, cache, reader, options, runtime)
     with trio.move_on_after((rounds - 0.5) * HOUR):
         await scrubber.run()
     del blobs
-    return scrubber.passes, damaged
+    return scrubber.passes, [*states.damaged]
 
 
 async def test_a_small_store_is_checked_completely_in_every_round(autojump_clock) -> None:

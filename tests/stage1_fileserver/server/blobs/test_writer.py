@@ -12,7 +12,9 @@ from fileserver.model.blobs import BlobId
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.fetch_queue import FetchQueue
 from fileserver.server.blobs.options import BlobOptions
+from fileserver.server.blobs.states import BlobStates
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
@@ -36,7 +38,8 @@ async def test_a_file_from_before_a_restart_waits_for_the_entry_that_frees_it(
     raft, table = SimpleNamespace(commit_index=0, persisted_index=0), store.sealer.table
     node = SimpleNamespace(raft=raft, disk_space=SimpleNamespace(is_stuck=False))
     cache, options = BlobCache(table, lambda: 0), BlobOptions(memory_bytes=0)
-    writer = BlobWriter(directory, store, cache, node, options, TrioRuntime(at_once), print)
+    states, runtime = BlobStates(directory.recover()), TrioRuntime(at_once)
+    writer = BlobWriter(directory, store, node, states, cache, FetchQueue(runtime), options, runtime, print)
     table.on_sealed, table.on_freed = writer.add, writer.release
     nursery.start_soon(writer.run)
 

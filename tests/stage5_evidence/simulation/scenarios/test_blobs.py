@@ -43,7 +43,7 @@ def test_a_leader_that_has_yet_to_apply_a_delete_again_reports_no_damage(cluster
     cluster.crash(*cluster.others(behind))
     cluster.restart(leader, behind)
     cluster.change(behind)
-    assert [cluster.server(each).blobs.repairs.damage_count for each in (leader, behind)] == [0, 0]
+    assert [cluster.server(each).blobs.writer.damage_count for each in (leader, behind)] == [0, 0]
 
 
 @scenario(SNAPSHOTS)
@@ -65,7 +65,7 @@ def test_a_single_server_gets_over_a_failed_read(cluster: Cluster) -> None:
     server.disk.fail(Call.READ, errno.EIO, server.blob_files.names()[0])
     cluster.crash(only)
     cluster.restart(only)
-    cluster.wait(lambda: server.blobs.repairs.repair_count == 1, 5 * SECOND_US, "the file counts as repaired")
+    cluster.wait(lambda: server.blobs.writer.repair_count == 1, 5 * SECOND_US, "the file counts as repaired")
     assert cluster.get(only, read(b"0"))[0].content == content
 
 

@@ -141,13 +141,13 @@ def test_content_that_is_lost_before_it_is_committed_stops_no_other_change(clust
     cluster.run_for(300 * MILLISECOND_US)
     cluster.crash(origin, leader)
     server = cluster.server(leader)
-    (blob_id,) = server.blobs.writer.saved
+    (blob_id,) = server.blobs.states.saved
     server.blob_files.note_harm(blob_id)
     server.disk.lose(server.directory / "content" / blobs_of(cluster, leader)[0])
     cluster.restart(leader)
     cluster.network.lets_pass = None
     cluster.change(other)
-    cluster.wait(lambda: bool(server.blobs.repairs.damaged), 25 * SECOND_US, "the loss is reported")
+    cluster.wait(lambda: bool(server.blobs.states.damaged), 25 * SECOND_US, "the loss is reported")
     cluster.restart(origin)
     cluster.wait(lambda: len(blobs_of(cluster, other)) == 1, 25 * SECOND_US, "the last copy is found")
 
@@ -197,7 +197,7 @@ def test_a_snapshot_does_not_wait_for_a_blob_that_died_with_its_server(cluster: 
     cluster.change(behind)
     cluster.run_for(25 * SECOND_US)
     assert cluster.store(behind).stagings.promised
-    assert [cluster.server(each).blobs.repairs.damage_count for each in (leader, behind)] == [0, 0]
+    assert [cluster.server(each).blobs.writer.damage_count for each in (leader, behind)] == [0, 0]
 
 
 @scenario(NEAR)
@@ -297,4 +297,4 @@ def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: 
     server.options = attrs.evolve(server.options, history_bytes=64 << 20)
     cluster.restart(only)
     cluster.run_for(30 * SECOND_US)
-    assert server.blobs.repairs.damage_count == 0
+    assert server.blobs.writer.damage_count == 0

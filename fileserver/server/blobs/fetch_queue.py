@@ -1,0 +1,83 @@
+"""The blobs to get from other servers, and who waits for them."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+import attrs
+
+from fileserver.model.blobs import BlobId
+from fileserver.server.blobs.condition import Condition
+from fileserver.server.blobs.messages import Kind
+from raftnode.runtime import Runtime
+
+
+class Source(NamedTuple):
+    """The server to ask first."""
+
+    server: int
+    has_vouched: bool = False
+    """Whether it has sent an entry or a proposal that needs the blob, so that it must have had the blob."""
+
+
+@attrs.define(eq=False)
+class Fetch:
+    """One attempt to get a blob."""
+
+    blob_id: BlobId
+    source: Source | None = None
+    callbacks: list[Callable[[Fetch], None]] = attrs.field(factory=list)
+    is_for_read: bool = False
+    outcome: Kind = Kind.UNKNOWN
+    """`BLOCKS` if this server has the blob now, and otherwise why not (:meth:`BlobExchange.fetch`)."""
+    blocks: list[bytes] | None = None
+    """The bytes, if they were fetched for a read although there is no room to save them."""
+
+
+class FetchQueue:
+    """Has at most one `Fetch` for each blob, from `add` until `finish`."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._waiting: Final[OrderedDict[BlobId, Fetch]] = OrderedDict()
+        self._running: Final[dict[BlobId, Fetch]] = {}
+        self._work: Final = Condition(runtime)
+
+    def add(
+        self,
+        blob_id: BlobId,
+        done: Callable[[Fetch], None] | None = None,
+        source: Source | None = None,
+        *,
+        is_for_read: bool = False,
+    ) -> None:
+        """Make one attempt to fetch a blob. It goes first if a caller waits for the outcome.
+
+        A blob with a ``source`` belongs to an upload, and the store needn't know it yet. It keeps its place, unless an
+        entry is waiting for it.
+        """
+        fetch = self._running.get(blob_id) or self._waiting.get(blob_id)
+        if fetch is None:
+            fetch = self._waiting[blob_id] = Fetch(blob_id)
+            self._work.notify_all()
+        fetch.is_for_read |= is_for_read
+        if source is not None and (source.has_vouched or fetch.source is None):
+            fetch.source = source
+        if done is not None:
+            fetch.callbacks.append(done)
+            if (source is None or source.has_vouched) and blob_id in self._waiting:
+                self._waiting.move_to_end(blob_id, last=False)
+
+    async def take(self) -> Fetch:
+        """Wait for the next attempt to make."""
+        await self._work.wait_for(lambda: self._waiting)
+        blob_id, fetch = self._waiting.popitem(last=False)
+        self._running[blob_id] = fetch
+        return fetch
+
+    def finish(self, fetch: Fetch) -> None:
+        """Pass an attempt with its outcome to the callers that wait."""
+        del self._running[fetch.blob_id]
+        for done in fetch.callbacks:
+            done(fetch)

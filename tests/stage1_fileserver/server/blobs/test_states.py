@@ -1,0 +1,48 @@
+"""Whatever happens to a blob, it has one state, and leaves nothing behind."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+
+from fileserver.model.blobs import BlobId
+from fileserver.server.blobs.states import BlobStates, Event, State
+
+ID = BlobId(1, 10, 0)
+
+
+def after(*events: Event) -> BlobStates:
+    states = BlobStates([])
+    for event in events:
+        states.apply(event, ID)
+    return states
+
+
+def test_a_blob_counts_only_in_its_state() -> None:
+    for events in product(Event, repeat=3):
+        states = after(*events)
+        listed = [*states.expected, *states.unsaved, *states.saved, *states.damaged, *states.gone]
+        assert listed == ([] if states[ID] is State.ABSENT else [ID])
+        assert states.size_bytes == {state: ID.size * (state is states[ID]) for state in states.size_bytes}
+
+
+def test_only_a_flushed_file_makes_a_blob_saved() -> None:
+    for events in product({*Event} - {Event.WRITTEN}, repeat=3):
+        assert after(*events)[ID] is not State.SAVED
+
+
+def test_a_freed_blob_is_forgotten_with_its_file() -> None:
+    for events in product(Event, repeat=3):
+        assert after(*events, Event.FREED, Event.DROPPED)[ID] is State.ABSENT
+
+
+@pytest.mark.parametrize("event", [Event.PROMISED, Event.ARRIVED, Event.CALLED_GONE, Event.SWEPT])
+def test_a_file_that_need_not_exist_is_no_damage(event: Event) -> None:
+    assert not after(event, Event.READ_FAILED).damaged
+
+
+@pytest.mark.parametrize("late", [Event.PROMISED, Event.FETCH_FAILED, Event.CALLED_GONE])
+def test_late_news_takes_no_copy_away(late: Event) -> None:
+    assert after(Event.ARRIVED, late).has(ID)
+    assert after(Event.ARRIVED, Event.WRITTEN, late).has(ID)
