@@ -237,7 +237,7 @@ def encode_body(
     return FrameBody(flags, len(runs), parts, size_bytes)
 
 
-def seal(
+def encode_frame(
     body: FrameBody, salt: int, previous: int, sequence: int, checksum: Checksum = CHECKSUM
 ) -> tuple[int, list[Chunk]]:
     """Complete a frame for its place in the log. Return its ``check`` and the buffers to write."""

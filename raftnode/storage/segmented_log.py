@@ -28,7 +28,14 @@ import attrs
 from raftnode.storage.checksums import CHECKSUMS, FORMAT_VERSION, Checksum
 from raftnode.storage.errors import FULL_ERRORS, DiskFull, DiskHealth, EntriesGone, LogCorrupt
 from raftnode.storage.filesystem import FileSystem, OpenMode, write_all
-from raftnode.storage.log_format import HEADER_BYTES, FrameBody, SegmentHeader, StorageIdentity, encode_body, seal
+from raftnode.storage.log_format import (
+    HEADER_BYTES,
+    FrameBody,
+    SegmentHeader,
+    StorageIdentity,
+    encode_body,
+    encode_frame,
+)
 from raftnode.storage.log_index import read_entries
 from raftnode.storage.log_recovery import FoundLog
 from raftnode.storage.reserve import Reserve
@@ -332,7 +339,7 @@ class SegmentedLog:
     def _append(self, body: FrameBody) -> None:
         """Write a frame after the last one."""
         position = self._position
-        check, buffers = seal(body, position.salt, position.chain, position.sequence, position.checksum)
+        check, buffers = encode_frame(body, position.salt, position.chain, position.sequence, position.checksum)
         end = position.offset + body.frame_bytes
         zeros_after = end_zeros(end, position.capacity_bytes)
         try:
@@ -360,7 +367,7 @@ class SegmentedLog:
             is_reused=blank.is_reused,
             format_version=self.format_version,
         )
-        check, buffers = seal(body, header.salt, old.chain, old.sequence, header.checksum)
+        check, buffers = encode_frame(body, header.salt, old.chain, old.sequence, header.checksum)
         path = segment_path(self._directory, header.number)
         try:
             write_blank(self._filesystem, blank, [header.encode(), *buffers])

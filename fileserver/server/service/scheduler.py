@@ -3,11 +3,11 @@
 Connections take *turns*, each with a budget. Work is measured by its estimated *cost*, in microseconds of processor
 time in the whole cluster, so the simulator can repeat every decision. Only the ratios between the costs matter.
 
-Most turns are *light*: one small request, after which the client waits for its reply. A *round* ends when a light
-client comes back for another turn. A client that wants more is *heavy*, and gets one budget per round: what a turn
-costs beyond that is a debt, and the client is throttled until later rounds have paid it off. The budget is larger the
-fewer clients take part in a round, since few clients can't keep a cluster busy. A round is long if the leader is far
-away, and never ends if each light client comes only once. So heavy clients also get `BUDGET_MIN` every `SLOW_ROUND_US`.
+Most turns are *light*: one small request, after which the client waits for its reply. A *cycle* ends when a light
+client comes back for another turn. A client that wants more is *heavy*, and gets one budget per cycle: what a turn
+costs beyond that is a debt, and the client is throttled until later cycles have paid it off. The budget is larger the
+fewer clients take part in a cycle, since few clients can't keep a cluster busy. A cycle is long if the leader is far
+away, and never ends if each light client comes only once. So heavy clients also get `BUDGET_MIN` every `SLOW_CYCLE_US`.
 
 Throttling only protects light clients. When the server has been idle for `IDLE_US`, they evidently don't need the time:
 all debts are forgiven, and heavy clients take turns as fast as they can until the next light one comes.
@@ -29,13 +29,13 @@ SENT_BYTES_PER_COST: Final = 400
 BUDGET_MIN: Final = 600
 LIGHT_COST_MAX: Final = BUDGET_MIN // 2
 """A client with a backlog uses at least half of its budget, so it can't pass for a light one."""
-ROUND_BUDGET: Final = 12_000
-"""Divided by the number of light clients in a round, this is the budget of each heavy one."""
+CYCLE_BUDGET: Final = 12_000
+"""Divided by the number of light clients in a cycle, this is the budget of each heavy one."""
 BUDGET_MAX: Final = 5_000
 """The most that one turn may cost."""
 PASS_BUDGET: Final = 10_000
 """What all turns may cost before the event loop attends to the other servers again."""
-SLOW_ROUND_US: Final = 5_000
+SLOW_CYCLE_US: Final = 5_000
 IDLE_US: Final = 3_000
 STALL_US: Final = 250_000
 """If no light client comes for this long, the server counts as idle even if requests are in flight."""
@@ -46,15 +46,15 @@ Turn: TypeAlias = Callable[[], None]
 class Account:
     """What the scheduler knows about one client."""
 
-    __slots__ = ("cost", "debt_until", "round")
+    __slots__ = ("cost", "cycle", "debt_until")
 
     def __init__(self) -> None:
         self.cost = 0
         """The cost of the work that has been done for it since its last turn ended."""
         self.debt_until = 0
-        """It is throttled until the budgets of all rounds add up to this."""
-        self.round = -1
-        """The last round in which it had a light turn."""
+        """It is throttled until the budgets of all cycles add up to this."""
+        self.cycle = -1
+        """The last cycle in which it had a light turn."""
 
 
 class Scheduler:
@@ -71,12 +71,12 @@ class Scheduler:
         self._pass_budget = PASS_BUDGET
         self._budget = BUDGET_MAX
         # Debts are positions on the scale of `_granted`, so granting a budget pays off all of them in one step.
-        self._granted = 0  # The sum of the budgets of all rounds.
-        self._granted_before = 0  # Without this round: unused budgets of earlier ones are lost.
+        self._granted = 0  # The sum of the budgets of all cycles.
+        self._granted_before = 0  # Without this cycle: unused budgets of earlier ones are lost.
         self._granted_us = 0  # When the last budget was granted.
         self._debt_until_max = 0
-        self._round = 0
-        self._light_turns = 0  # In this round.
+        self._cycle = 0
+        self._light_turns = 0  # In this cycle.
         self._last_light: Account | None = None  # None while there are no light clients to protect.
         self._light_us = 0  # When the last light turn was.
         self._progress_us = 0  # When the server was last known to be busy.
@@ -91,7 +91,7 @@ class Scheduler:
                 self._progress_us = now_us
             else:
                 self._forgive_debts()
-        if self._throttled and now_us >= self._granted_us + SLOW_ROUND_US:
+        if self._throttled and now_us >= self._granted_us + SLOW_CYCLE_US:
             self._grant(BUDGET_MIN)
 
     def budget(self, account: Account) -> int:
@@ -109,9 +109,9 @@ class Scheduler:
                 account.debt_until = max(account.debt_until, self._granted_before) + cost
                 self._debt_until_max = max(self._debt_until_max, account.debt_until)
         elif cost:
-            if account.round == self._round:
-                self._end_round()
-            account.round = self._round
+            if account.cycle == self._cycle:
+                self._end_cycle()
+            account.cycle = self._cycle
             self._light_turns += 1
             self._last_light = account
             self._light_us = self._progress_us = self._pass_us
@@ -133,10 +133,10 @@ class Scheduler:
         if now_us < self._light_us + STALL_US:
             self._progress_us = now_us
 
-    def _end_round(self) -> None:
-        budget = max(ROUND_BUDGET // self._light_turns, BUDGET_MIN)
+    def _end_cycle(self) -> None:
+        budget = max(CYCLE_BUDGET // self._light_turns, BUDGET_MIN)
         self._budget = min(budget, BUDGET_MAX)
-        self._round += 1
+        self._cycle += 1
         self._light_turns = 0
         self._grant(budget)
 

@@ -13,7 +13,7 @@ import pytest
 from raftnode.storage import snapshot_format, snapshots
 from raftnode.storage.checksums import CHECKSUMS, FORMAT_VERSION
 from raftnode.storage.filesystem import OsFileSystem
-from raftnode.storage.log_format import HEADER_BYTES, SegmentHeader, decode_header, encode_body, seal
+from raftnode.storage.log_format import HEADER_BYTES, SegmentHeader, decode_header, encode_body, encode_frame
 from raftnode.storage.storage import LogCorrupt, Storage
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import IDENTITY, flat, opened, recover, run, take_snapshot
@@ -37,7 +37,7 @@ def segment(tmp_path: Path, version: int) -> Path:
     content, check = header.encode(), 0
     bodies = [encode_body(HardState(1, 2), [run(1, 1, b"one", b"two")]), encode_body(None, [run(3, 1, b"3" * 20_000)])]
     for sequence, body in enumerate(bodies, start=1):
-        check, buffers = seal(body, SALT, check, sequence, CHECKSUMS[version])
+        check, buffers = encode_frame(body, SALT, check, sequence, CHECKSUMS[version])
         content += b"".join(buffers)
     path = tmp_path / "log-0000000000000001.seg"
     path.write_bytes(content)

@@ -21,9 +21,9 @@ from raftnode.storage.log_format import (
     decode_body,
     decode_header,
     encode_body,
+    encode_frame,
     find_frame,
     is_valid,
-    seal,
 )
 from statemachine.interface.events import EntriesRun, HardState
 from tests.stage3_raftnode.storage.storage_tools import IDENTITY, run
@@ -46,7 +46,7 @@ def frame(
     reset: tuple[int, int] | None = None,
     salt: int = SALT,
 ) -> bytes:
-    return b"".join(seal(encode_body(hard_state, runs, reset), salt, PREVIOUS, SEQUENCE)[1])
+    return b"".join(encode_frame(encode_body(hard_state, runs, reset), salt, PREVIOUS, SEQUENCE)[1])
 
 
 @given(
@@ -69,7 +69,7 @@ def test_a_frame_can_be_decoded(
 def test_big_entries_are_not_copied_and_give_the_same_frame() -> None:
     big = bytes(300_000)
     entries = (b"a", b"b", big, b"c", big, big)
-    check, buffers = seal(encode_body(None, [run(1, 1, *entries)]), SALT, PREVIOUS, SEQUENCE)
+    check, buffers = encode_frame(encode_body(None, [run(1, 1, *entries)]), SALT, PREVIOUS, SEQUENCE)
     assert sum(buffer is big for buffer in buffers) == 3
     data = b"".join(buffers)
     assert is_valid(data, 0, SALT)
@@ -92,7 +92,7 @@ def test_the_check_depends_on_everything_in_the_head() -> None:
     body = encode_body(HardState(1, 2), [run(1, 1, b"entry")])
     other = encode_body(HardState(1, 2), [run(1, 1, b"Entry")])
     places = [(SALT, PREVIOUS, SEQUENCE), (SALT + 1, PREVIOUS, SEQUENCE), (SALT, 0, SEQUENCE), (SALT, PREVIOUS, 1)]
-    checks = {seal(body, *place)[0] for place in places} | {seal(other, SALT, PREVIOUS, SEQUENCE)[0]}
+    checks = {encode_frame(body, *place)[0] for place in places} | {encode_frame(other, SALT, PREVIOUS, SEQUENCE)[0]}
     assert len(checks) == 5
 
 
@@ -127,7 +127,7 @@ def test_too_big_saves_are_refused() -> None:
     ],
 )
 def test_a_valid_frame_that_contradicts_itself_is_refused(body: FrameBody) -> None:
-    data = b"".join(seal(body, SALT, PREVIOUS, SEQUENCE)[1])
+    data = b"".join(encode_frame(body, SALT, PREVIOUS, SEQUENCE)[1])
     assert is_valid(data, 0, SALT)
     with pytest.raises(BadFrame, match="don't fit"):
         decode_body(data, 0)

@@ -18,7 +18,7 @@ from raftnode.storage.log_format import (
     FrameBody,
     decode_header,
     encode_body,
-    seal,
+    encode_frame,
 )
 from raftnode.storage.log_recovery import find_log
 from raftnode.storage.simulated_disk import Call, SimulatedDisk
@@ -186,7 +186,7 @@ def test_a_frame_that_names_another_predecessor_is_corrupt(killed: Path) -> None
     """Its number, salt and checksums are right, but the chain is broken."""
     data = bytearray(killed.read_bytes())
     salt = decode_header(bytes(data)).salt
-    frame = b"".join(seal(encode_body(None, [run(5, 2, b"stranger")]), salt, 0, len(SAVES) + 1)[1])
+    frame = b"".join(encode_frame(encode_body(None, [run(5, 2, b"stranger")]), salt, 0, len(SAVES) + 1)[1])
     data[OFFSETS[-1] : OFFSETS[-1] + len(frame)] = frame
     killed.write_bytes(data)
     assert refuse(killed).offset == OFFSETS[-1]
@@ -214,7 +214,7 @@ def test_a_frame_that_contradicts_itself_is_corrupt_despite_valid_checksums(clos
     data = closed.read_bytes()
     previous = FRAME_HEAD.unpack_from(data, OFFSETS[-2])[1]
     body = FrameBody(0, 1, [content], len(content))
-    frame = b"".join(seal(body, decode_header(data).salt, previous, len(SAVES) + 1)[1])
+    frame = b"".join(encode_frame(body, decode_header(data).salt, previous, len(SAVES) + 1)[1])
     for behind in (b"", bytes(2000)):
         closed.write_bytes(data + frame + behind)
         assert refuse(closed).offset == OFFSETS[-1]
@@ -223,7 +223,7 @@ def test_a_frame_that_contradicts_itself_is_corrupt_despite_valid_checksums(clos
 def test_a_client_file_that_looks_like_a_log_does_no_harm(closed: Path) -> None:
     """The torn save contains an entry that is itself a piece of a log."""
     for salt in (0, 1):
-        looks_valid = b"".join(seal(encode_body(HardState(9, 9), []), salt, 0, 5)[1])
+        looks_valid = b"".join(encode_frame(encode_body(HardState(9, 9), []), salt, 0, 5)[1])
         with opened(OsFileSystem(), closed.parent) as (storage, _):
             storage.save(None, [run(5, 2, *[looks_valid] * 9)])
         data = bytearray(closed.read_bytes())

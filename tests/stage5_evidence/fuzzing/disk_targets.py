@@ -48,8 +48,8 @@ from raftnode.storage.log_format import (
     decode_body,
     decode_header,
     encode_body,
+    encode_frame,
     is_valid,
-    seal,
 )
 from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshot_format import CHUNK_HEAD, FOOTER_BYTES, FOOTER_MARK, Footer
@@ -294,7 +294,7 @@ def run_hard_state(data: bytes) -> Hashable:
     hard_state, reset, runs = decode_body(content, 0)
     if not all(run.entries for run in runs):
         return "a run without entries"
-    _, buffers = seal(encode_body(hard_state, runs, reset), 0, 0, 1)
+    _, buffers = encode_frame(encode_body(hard_state, runs, reset), 0, 0, 1)
     assert decode_body(b"".join(buffers), 0) == (hard_state, reset, runs)
     return hard_state is None, reset is None, len(runs)
 
@@ -309,7 +309,7 @@ def hard_state_examples() -> list[bytes]:
         encode_body(None, runs[1:]),
         encode_body(HardState(6, 1), runs, (40, 5)),
     )
-    frames = [b"".join(seal(body, 0, 99, 12)[1]) for body in bodies]
+    frames = [b"".join(encode_frame(body, 0, 99, 12)[1]) for body in bodies]
     return [b"\0" + header.encode(), b"\0" + nobody.encode(), *(b"\1" + frame for frame in frames)]
 
 

@@ -1,7 +1,7 @@
 """The meta commands: mg, ms, md, ma and mn, whose flags say what to do and what to return.
 
-A file can be *stale* (`md` with I) or *claimed*: one client was told to replace it, and the others shall wait for that.
-Both end with the next write. The store keeps them with the client's flags.
+In memcached's words, a file can be stale (`md` with I) or won: one client was told to replace it, and the others shall
+wait for that. Both end with the next write. The store keeps them with the client's flags.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from fileserver.server.frontends.memcached.meta_line import MetaLine, seconds_le
 from fileserver.server.frontends.memcached.replies import CLIENT_FLAGS, Reply, encode_error
 
 _STALE: Final = 1 << 32
-_CLAIMED: Final = 1 << 33
+_WON: Final = 1 << 33
 _MODES: Final = {
     b"S": storing.SET,
     b"E": storing.ADD,
@@ -90,33 +90,33 @@ def _get(line: MetaLine) -> Step:
 
 
 def _got(line: MetaLine, found: File | None, clock_us: int) -> Reply | Step:
-    """Reply to an mg, or claim the file if it has to be replaced soon."""
+    """Reply to an mg, or win the file if it has to be replaced soon."""
     if found is None:
         if "N" in line.flags:
             won = partial(line.created, content=b"", marks=b" W")
-            return _create(line, line.exptime_if_new, _CLAIMED, b"", won, partial(_with_old_expiry, _get, line))
+            return _create(line, line.exptime_if_new, _WON, b"", won, partial(_with_old_expiry, _get, line))
         return b"" if "q" in line.flags else line.reply(b"EN")
     flags = flags_of(found.attributes)
     stale = b" X" if flags & _STALE else b""
-    if flags & _CLAIMED:
+    if flags & _WON:
         return line.reply(b"HD", found, clock_us, b" Z" + stale)
     if stale or ("R" in line.flags and 0 <= line.seconds_seen_by("R", found, clock_us) < line.numbers["R"]):
         if line.numbers.get("T") == EXPIRE_NOW:
-            return line.reply(b"HD", found, clock_us, stale + b" W")  # No file is left to claim.
-        return _claim(line, found.version, stale)
+            return line.reply(b"HD", found, clock_us, stale + b" W")  # No file is left to win.
+        return _win(line, found.version, stale)
     return line.reply(b"HD", found, clock_us)
 
 
-def _claim(line: MetaLine, version: int, stale: bytes) -> Step:
+def _win(line: MetaLine, version: int, stale: bytes) -> Step:
     """Tell this client that it shall replace the file, unless another one has been told that meanwhile."""
 
     def reply(outcome: Outcome, clock_us: int) -> Reply | Step:
         if isinstance(outcome, File):
-            was_claimed = flags_of(outcome.attributes) & _CLAIMED
-            return line.reply(b"HD", outcome, clock_us, b" Z" + stale if was_claimed else stale + b" W")
+            was_won = flags_of(outcome.attributes) & _WON
+            return line.reply(b"HD", outcome, clock_us, b" Z" + stale if was_won else stale + b" W")
         return _get(line) if isinstance(outcome, (int, NotFound, WrongVersion)) else encode_error(outcome)
 
-    return change(Fetch(line.name, KEEP_EXPTIME, version, add_flags=_CLAIMED), reply, has_steps=True)
+    return change(Fetch(line.name, KEEP_EXPTIME, version, add_flags=_WON), reply, has_steps=True)
 
 
 # ms
@@ -144,12 +144,12 @@ def _storing(
         return b"" if "q" in line.flags else line.reply(b"HD", _version_only(version))
 
     def store_as_stale(files: Sequence[File | None], clock_us: int) -> Step:
-        """Replace a file that is newer than the client's, but keep its expiry and its claim."""
+        """Replace a file that is newer than the client's, but keep its expiry and its winner."""
         found = files[0]
         if found is None:
             return again()
         replacing = storing.replace_version(found.version)
-        marked = flags | _STALE | flags_of(found.attributes) & _CLAIMED
+        marked = flags | _STALE | flags_of(found.attributes) & _WON
         return _storing(line, replacing, found.exptime(clock_us), marked, content, max_file_bytes)
 
     def reply(outcome: Outcome, _: int) -> Reply | Step:

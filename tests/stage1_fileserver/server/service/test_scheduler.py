@@ -6,10 +6,10 @@ from fileserver.server.service.scheduler import (
     BUDGET_MAX,
     BUDGET_MIN,
     CHANGE_COST,
+    CYCLE_BUDGET,
     IDLE_US,
     PASS_BUDGET,
-    ROUND_BUDGET,
-    SLOW_ROUND_US,
+    SLOW_CYCLE_US,
     STALL_US,
     Account,
     Scheduler,
@@ -101,8 +101,8 @@ def test_heavy_clients_share_the_time_without_leaving_any_unused():
 
 
 @pytest.mark.parametrize("step", [CHANGE_COST, 3_300, 40_000])
-@pytest.mark.parametrize(("count", "budget"), [(1, ROUND_BUDGET), (4, ROUND_BUDGET // 4), (63, BUDGET_MIN)])
-def test_a_heavy_client_gets_one_budget_per_round_however_large_its_steps(step, count, budget):
+@pytest.mark.parametrize(("count", "budget"), [(1, CYCLE_BUDGET), (4, CYCLE_BUDGET // 4), (63, BUDGET_MIN)])
+def test_a_heavy_client_gets_one_budget_per_cycle_however_large_its_steps(step, count, budget):
     server, others = Server(), light_clients(count)
     server.serve(others)
     greedy = Greedy(server, step)
@@ -132,14 +132,14 @@ def test_light_clients_that_wait_for_their_replies_have_not_left():
     server.now_us += IDLE_US
     server.scheduler.note_replies()
     server.run(100)
-    assert greedy.done - before <= BUDGET_MAX + BUDGET_MIN * server.now_us // SLOW_ROUND_US
+    assert greedy.done - before <= BUDGET_MAX + BUDGET_MIN * server.now_us // SLOW_CYCLE_US
 
 
 def test_clients_that_come_only_once_do_not_starve_a_heavy_one():
     server = Server()
     greedy = throttled_greedy(server)
     for _ in range(1000):
-        server.now_us += SLOW_ROUND_US // 5
+        server.now_us += SLOW_CYCLE_US // 5
         server.serve(light_clients(1))
         server.run(10)
     assert greedy.done == pytest.approx(200 * BUDGET_MIN, abs=2 * BUDGET_MAX)
