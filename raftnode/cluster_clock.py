@@ -5,18 +5,18 @@ entry sets the applied time to its stamp. In between, every server extrapolates 
 latest time that it has heard of. Wall clocks play no part.
 
 Nothing expires early as long as the stamps of a log never run faster than real time. But servers may disagree: two
-that were cut off have kept counting while the other three were down. So each reading belongs to a *line*, the term of
-the last entry in its server's log, and these rules hold:
+that were cut off have kept counting while the other three were down. So each reading belongs to the term of the last
+entry in its server's log, and these rules hold:
 
-* Only servers of the same line exchange readings. Their logs agree up to the end of the shorter one (Log Matching), and
-  their readings come from the leader of that term. Each hop makes a reading late, never early.
-* When a server's line changes because it takes entries from a leader, the leader's reading replaces its own, even if
-  that is earlier. When a snapshot replaces the log, the snapshot's time does.
-* A leader listens to nobody. It begins with the latest reading of its line that it and its voters have.
+* Only servers with the same last term exchange readings. Their logs agree up to the end of the shorter one (Log
+  Matching), and their readings come from the leader of that term. Each hop makes a reading late, never early.
+* When a server's last term changes because it takes entries from a leader, the leader's reading replaces its own,
+  even if that is earlier. When a snapshot replaces the log, the snapshot's time does.
+* A leader listens to nobody. It begins with the latest reading of its last term that it and its voters have.
 * A follower listens only to its leader. If its own clock is faster, its reading goes back to the leader's, but with
   each message only by as much as a clock can have gained since the last: the message may have been delayed. The answer
   to a question can't be older than the question, so it corrects any error.
-* A reading that was saved to disk counts at the next start only if the log there is of the same line.
+* A reading that was saved to disk counts at the next start only if the log there has the same last term.
 
 After a virtual machine was paused, its own clock may not show that. But its leader's reading is far ahead then
 (:attr:`ClusterClock.missed_us`).
@@ -52,7 +52,7 @@ class ClusterClock:
         """Begin at ``start_us``; ``monotonic_us`` reads the server's own clock, which never goes back."""
         self._monotonic_us = monotonic_us
         self._offset_us = start_us - monotonic_us()
-        self._heard_us = _NEVER_US  # When a leader last told the time of this line, or this server began to lead.
+        self._heard_us = _NEVER_US  # When a leader last told the time of this term, or this server began to lead.
         self._gained_us = 0  # How far readings have recently jumped ahead, less the time that has passed.
         self.missed_us = 0
         """How long the server's own clock has stood still in all, as far as that is known."""
@@ -86,18 +86,18 @@ class ClusterClock:
         self._offset_us = offset_us
 
     def hear_leader(
-        self, raft: Raft, message: AppendEntries, reading_us: int, line_before: int, applied_us: int
+        self, raft: Raft, message: AppendEntries, reading_us: int, last_term_before: int, applied_us: int
     ) -> None:
         """Follow the leader's reading, which came with a message that ``raft`` has just handled.
 
-        ``line_before`` is the line before that message. Time is at least ``applied_us``.
+        ``last_term_before`` is the last term before that message. Time is at least ``applied_us``.
         """
         if message.term != raft.current_term:
             return  # From a former leader.
-        line = raft.log.last_term
-        if line != line_before:
+        last_term = raft.log.last_term
+        if last_term != last_term_before:
             self._set(max(reading_us, applied_us) - raft.now_us)
-        elif line == message.term:
+        elif last_term == message.term:
             offset_us = reading_us - raft.now_us
             least_us = self._offset_us - DRIFT_US
             if offset_us < least_us:

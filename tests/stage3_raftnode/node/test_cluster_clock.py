@@ -70,9 +70,9 @@ def follower(*terms: int, current_term: int = 5) -> Raft:
 
 def take(clock: ClusterClock, raft: Raft, message: AppendEntries, reading_us: int, applied_us: int = 0) -> int:
     """Receive a message from a leader with its time, and return this server's time afterwards."""
-    line_before = raft.log.last_term
+    last_term_before = raft.log.last_term
     raft.step(Receive(message.leader_id, message), 0)
-    clock.hear_leader(raft, message, reading_us, line_before, applied_us)
+    clock.hear_leader(raft, message, reading_us, last_term_before, applied_us)
     return clock.now_us()
 
 
@@ -151,10 +151,10 @@ ANSWERS = RequestVoteResult(5, vote_granted=True, last_log_term=5)
 @pytest.mark.parametrize(
     ("last_term", "reading_us", "expected_us"),
     [
-        pytest.param(5, 700, 700, id="the same line, ahead"),
-        pytest.param(5, 70, 100, id="the same line, behind"),
-        pytest.param(4, 700, 100, id="a later line: this log may have what the other has not"),
-        pytest.param(6, 700, 100, id="an earlier line: the other log lacks what this one has"),
+        pytest.param(5, 700, 700, id="the same term, ahead"),
+        pytest.param(5, 70, 100, id="the same term, behind"),
+        pytest.param(4, 700, 100, id="a later term: this log may have what the other has not"),
+        pytest.param(6, 700, 100, id="an earlier term: the other log lacks what this one has"),
     ],
 )
 def test_candidates_and_voters_with_the_same_last_term_share_the_time(
@@ -189,9 +189,9 @@ def leader_of(term: int) -> Raft:
     return raft
 
 
-def recovered(clock_us: int, line: int | None) -> Recovered:
+def recovered(clock_us: int, clock_term: int | None) -> Recovered:
     """Return the data of a server that saved its time when its log ended with the given term."""
-    return Recovered(HardState(5, None), None, 1, (), None, clock_us, line, ())
+    return Recovered(HardState(5, None), None, 1, (), None, clock_us, clock_term, ())
 
 
 def log_of(*entries: tuple[int, bytes]) -> Log:
@@ -202,17 +202,17 @@ def log_of(*entries: tuple[int, bytes]) -> Log:
 
 
 @pytest.mark.parametrize(
-    ("line", "expected_us"),
+    ("clock_term", "expected_us"),
     [
-        pytest.param(5, 900, id="of the log's line"),
-        pytest.param(4, 300, id="of an earlier line: it may be ahead"),
-        pytest.param(6, 300, id="of a later line, of which the log has nothing"),
+        pytest.param(5, 900, id="of the log's term"),
+        pytest.param(4, 300, id="of an earlier term: it may be ahead"),
+        pytest.param(6, 300, id="of a later term, of which the log has nothing"),
         pytest.param(None, 900, id="of an earlier version"),
     ],
 )
-def test_a_saved_time_counts_only_if_the_log_has_the_same_last_term(line: int | None, expected_us: int) -> None:
+def test_a_saved_time_counts_only_if_the_log_has_the_same_last_term(clock_term: int | None, expected_us: int) -> None:
     log = log_of((4, b""), (4, encode_tick(200)), (5, encode_tick(300)), (5, b""))
-    assert latest_time_us(recovered(900, line), log, Replica(ListMachine())) == expected_us
+    assert latest_time_us(recovered(900, clock_term), log, Replica(ListMachine())) == expected_us
 
 
 def test_the_time_of_the_last_log_entry_always_counts() -> None:
