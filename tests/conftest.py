@@ -4,6 +4,7 @@ import fcntl
 import gc
 import os
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -22,6 +23,7 @@ from fileserver.local_cluster.certificates import make_certificates
 from raftnode.storage import reserve
 from tests.support import forks
 from tests.support.client_kinds import every_kind, make_client  # noqa: F401 - fixtures
+from tests.support.clusters import Mount
 from tests.support.effort import examples
 from tests.support.running_clock import RunningClock
 
@@ -139,3 +141,27 @@ def skipped_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(time, "monotonic", lambda: now)
     monkeypatch.setattr(time, "sleep", sleep)
+
+
+@pytest.fixture
+def mount() -> Iterator[Mount]:
+    """Mount a small file system in memory, or resize one that was mounted this way.
+
+    Request this before make_cluster, so that the servers end before their file systems are unmounted.
+    """
+    mounted: list[Path] = []
+
+    def run(place: Path, size_bytes: int) -> None:
+        options = f"size={size_bytes}" + (",remount" if place in mounted else "")
+        command = ["mount", "-t", "tmpfs", "-o", options, "quintet-test", str(place)]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            pytest.skip(f"needs to mount file systems: {done.stderr.strip()}")
+        if place not in mounted:
+            mounted.append(place)
+
+    if os.geteuid() != 0:
+        pytest.skip("needs to mount file systems, which takes root")
+    yield run
+    for place in mounted:
+        subprocess.run(["umount", "--lazy", str(place)], check=True)

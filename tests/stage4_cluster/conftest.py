@@ -15,7 +15,7 @@ import trio
 
 from tests.support.aged_cluster import AgedCluster
 from tests.support.client_kinds import KINDS
-from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster, Mount
+from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster
 from tests.support.effort import effort
 from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
@@ -144,27 +144,3 @@ def _checkout_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     with suppress(OSError):  # Another worker was first.
         folder.rename(shared)
     return shared
-
-
-@pytest.fixture
-def mount() -> Iterator[Mount]:
-    """Mount a small file system in memory, or resize one that was mounted this way.
-
-    Request this before make_cluster, so that the servers end before their file systems are unmounted.
-    """
-    mounted: list[Path] = []
-
-    def run(place: Path, size_bytes: int) -> None:
-        options = f"size={size_bytes}" + (",remount" if place in mounted else "")
-        command = ["mount", "-t", "tmpfs", "-o", options, "quintet-test", str(place)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode != 0:
-            pytest.skip(f"needs to mount file systems: {done.stderr.strip()}")
-        if place not in mounted:
-            mounted.append(place)
-
-    if os.geteuid() != 0:
-        pytest.skip("needs to mount file systems, which takes root")
-    yield run
-    for place in mounted:
-        subprocess.run(["umount", "--lazy", str(place)], check=True)

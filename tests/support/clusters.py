@@ -306,7 +306,7 @@ class Cluster(Processes):
         self._ports.release()
 
 
-# The types of fixtures in tests/stage4_cluster/conftest.py
+# The types of fixtures in tests/conftest.py and tests/stage4_cluster/conftest.py
 MakeCluster = Callable[..., Cluster]
 Mount = Callable[[Path, int], None]
 Figure = Callable[[str], None]
