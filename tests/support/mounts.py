@@ -6,13 +6,14 @@ call, so each mount has a guard: a shell that kills and unmounts it when the tes
 
 from __future__ import annotations
 
+import itertools
 import os
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import cache
 from pathlib import Path
 from threading import Timer
@@ -146,3 +147,69 @@ class Mounted:
 
 MakeMount = Callable[..., Mounted]
 """The type of the fixture ``make_mount``."""
+
+
+@pytest.fixture
+def make_mount(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[MakeMount]:
+    """Start a `Mounted` for this test alone, by default of the fixture ``servers`` and on a new directory."""
+    numbers = itertools.count(1)
+    with ExitStack() as stack:
+
+        def make(
+            *arguments: str | Path, servers: Sequence[str] = (), path: Path | None = None, **others: Any
+        ) -> Mounted:
+            servers = servers or request.getfixturevalue("servers")
+            path = path or tmp_path / f"mount-{next(numbers)}"
+            return stack.enter_context(Mounted(servers, path, *arguments, **others))
+
+        yield make
+
+
+@pytest.fixture(autouse=True)
+def limited() -> Iterator[None]:
+    """Skip the test if this machine can't mount, and limit its time otherwise."""
+    require_mounts()
+    with time_limit():
+        yield
+
+
+def complaint(mount: Mounted, status: int = 2) -> str:
+    """Return the only line of a mount that fails."""
+    assert mount.exit_status() == status, mount.errors()
+    assert mount.process.stdout.read() == ""
+    (line,) = mount.errors().splitlines()
+    return line
+
+
+def error_number(path: Path, mode: str = "r") -> int | None:
+    """Return the error number with which opening a file fails; None if it succeeds."""
+    try:
+        path.open(mode).close()
+    except OSError as error:
+        return error.errno
+    return None
+
+
+_WRITER = """
+import mmap, os, sys
+file = os.open(sys.argv[1], os.O_RDWR)
+mapped = mmap.mmap(file, 0)
+print(mapped[:].decode(), flush=True)
+for line in sys.stdin:
+    exec(line)
+    print("done", flush=True)
+"""
+
+
+@contextmanager
+def writer_of(path: Path) -> Iterator[Callable[[str], None]]:
+    """Let another process open and map a new file. Yield a function that runs a statement in that process."""
+
+    def run(statement: str) -> None:
+        print(statement, file=writer.stdin, flush=True)
+        assert writer.stdout.readline() == "done\n"
+
+    path.write_bytes(b"old")
+    with python(_WRITER, path) as writer:
+        assert writer.stdout.readline() == "old\n"
+        yield run

@@ -5,15 +5,11 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-import signal
 import sqlite3
-import stat
 from contextlib import closing, suppress
 
 import pytest
 
-from fileserver import testing
-from fileserver.client import Client
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from tests.support.clusters import noise
 from tests.support.mounts import error_of, until
@@ -89,10 +85,10 @@ def test_a_file_without_room_for_a_media_type_can_be_renamed(a, client, folder):
     assert os.listdir(a) == ["index.html"]
 
 
-def test_get_reports_a_pipe_and_downloads_the_rest(a, cluster, folder, tmp_path):
+def test_get_reports_a_pipe_and_downloads_the_rest(a, servers, folder, tmp_path):
     os.mkfifo(a / "queue")
     (a / "file").write_text("content")
-    done = invoke("fs", "--servers", *cluster.servers, "get", folder, tmp_path)
+    done = invoke("fs", "--servers", *servers, "get", folder, tmp_path)
     assert (done.returncode, os.listdir(tmp_path)) == (5, ["file"])
     assert b"queue: it is a named pipe" in done.stderr
 
@@ -186,24 +182,3 @@ def test_a_database_that_outgrows_its_quota_stays_intact(a, b, client, folder, p
         assert database.execute("pragma integrity_check").fetchone() == ("ok",)
         (found,) = database.execute("select count(*) from rows").fetchone()
     assert committed - ("normal" in pragma) <= found <= committed  # Without fsync, the last commit may be lost.
-
-
-def test_the_size_limit_and_a_watch_that_cannot_resume(make_mount):
-    with testing.cluster(max_file_bytes=1000, history_bytes=1 << 16) as cluster, Client(cluster.servers) as client:
-        mount = make_mount(of=cluster).ready()
-        assert error_of((mount.path / "large").write_bytes, bytes(1001)) == errno.EFBIG
-        client.write("file", b"old")
-        with open(mount.path / "file", "rb", buffering=0) as file:
-            assert file.read() == b"old"
-            mount.process.send_signal(signal.SIGSTOP)
-            try:
-                cluster.stop()
-                cluster.restart()
-                client.patch("file", 0, b"new")
-                client.set_attributes("file", {"mode": "0100600"})
-                for _ in range(200):
-                    client.write("other", bytes(1000))
-            finally:
-                mount.process.send_signal(signal.SIGCONT)
-            until(lambda: os.pread(file.fileno(), 3, 0) == b"new")
-            assert stat.S_IMODE(os.fstat(file.fileno()).st_mode) == 0o600

@@ -14,7 +14,6 @@ import subprocess
 
 import pytest
 
-from fileserver import testing
 from fileserver.client import Client
 from tests.support.clusters import ROOT, program_command, program_environment
 
@@ -48,7 +47,7 @@ def _may_isolate() -> None:
         pytest.skip(f"needs namespaces, and a checkout that other users can read: {done.stderr.strip()}")
 
 
-def test_what_an_ordinary_user_lacks_gets_one_line_each(cluster: testing.Cluster) -> None:
+def test_what_an_ordinary_user_lacks_gets_one_line_each(servers: list[str]) -> None:
     script = """
         try() { as 65534 $FS mount "$@" 2>&1 || echo $?; }
         install -d -o 65534 /mnt/own
@@ -61,13 +60,13 @@ def test_what_an_ordinary_user_lacks_gets_one_line_each(cluster: testing.Cluster
         rm /dev/fuse
         try /mnt/own
     """
-    lines = run(script, QUINTET_SERVERS=cluster.servers[0]).stdout.splitlines()
+    lines = run(script, QUINTET_SERVERS=servers[0]).stdout.splitlines()
     fixes = ("user_allow_other to /etc/fuse.conf", "that you own", "setuid root", "chmod 666", "modprobe fuse")
     assert lines[1::2] == ["2"] * len(fixes), lines
     assert all(fix in line for fix, line in zip(fixes, lines[::2], strict=True)), lines
 
 
-def test_a_program_keeps_its_files_on_a_mount_of_another_user(cluster: testing.Cluster) -> None:
+def test_a_program_keeps_its_files_on_a_mount_of_another_user(servers: list[str]) -> None:
     script = """
         install -d -o 65534 /mnt/here /mnt/there
         mkfifo /mnt/first /mnt/second
@@ -78,11 +77,11 @@ def test_a_program_keeps_its_files_on_a_mount_of_another_user(cluster: testing.C
         as 65534 sh -ec 'cd /mnt/here; mkdir -m 700 data; echo private >data/file; chown -R 65534:65534 data'
         as 65534 cat /mnt/there/data/file
     """
-    done = run(script, QUINTET_SERVERS=cluster.servers[0])
+    done = run(script, QUINTET_SERVERS=servers[0])
     assert done.stdout == "private\n", done.stderr
 
 
-def test_the_unit_serves_a_container_across_a_crash(cluster: testing.Cluster, client: Client) -> None:
+def test_the_unit_serves_a_container_across_a_crash(servers: list[str], client: Client) -> None:
     unit = configparser.ConfigParser(interpolation=None)
     unit.read_string((ROOT / "deploy/systemd/quintet-mount@.service").read_text().replace("%i", "shop"))
     service = unit["Service"]
@@ -124,7 +123,7 @@ def test_the_unit_serves_a_container_across_a_crash(cluster: testing.Cluster, cl
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("")
         manager.settimeout(0)
-        done = run(script, QUINTET_SERVERS=cluster.servers[0], NOTIFY_SOCKET=f"@{manager.getsockname()[1:].decode()}")
+        done = run(script, QUINTET_SERVERS=servers[0], NOTIFY_SOCKET=f"@{manager.getsockname()[1:].decode()}")
         mounted = "mounted shop/ on /mnt/shop/data"
         expected = [f"{mounted} (no files yet)", "another user is refused", "app", "status 137"]
         expected += [mounted, "a bind of the mount itself is dead", "1000", "0"]

@@ -29,8 +29,8 @@ class Cost(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def relay(cluster):
-    with closing(Relay(cluster.address())) as running:
+def relay(address):
+    with closing(Relay(address)) as running:
         yield running
 
 

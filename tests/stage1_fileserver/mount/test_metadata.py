@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from fileserver import testing
 from fileserver.client import Client
 from fileserver.client.options import Options as ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
+from fileserver.config import Address
 from fileserver.mount.file_system import FileSystem
 from fileserver.mount.fuse.invalidations import Invalidations
 from fileserver.mount.interface import ROOT, Process
@@ -53,10 +53,10 @@ def test_a_mount_for_several_users_stores_every_owner(make_mount: MakeMount, cli
     assert {stored_owner(client, folder + name) for name in ("file", "directory/", "link", "uploaded/")} == {OWN}
 
 
-def test_losing_the_race_to_create_opens_no_private_file(cluster: testing.Cluster, client: Client, folder: str) -> None:
+def test_losing_the_race_to_create_opens_no_private_file(address: Address, client: Client, folder: str) -> None:
     async def create() -> None:
         """Act as a kernel whose lookup came just before another machine made the file."""
-        session = asyncio_session(ClientOptions((cluster.address(),)))
+        session = asyncio_session(ClientOptions((address,)))
         files = FileSystem(session, Invalidations(), Options(folder.encode()))
         await files.start()
         try:

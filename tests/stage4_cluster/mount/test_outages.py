@@ -1,0 +1,151 @@
+"""What callers see while the cluster is away, and how a mount ends then."""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import stat
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.support.mounts import (
+    MakeMount,
+    error_number,
+    error_of,
+    is_waiting,
+    python,
+    until,
+    writer_of,
+)
+from tests.support.programs import invoke, one_line
+
+CALL = """
+import ctypes, fcntl, os, signal, sys
+libc = ctypes.CDLL(None)  # Python's own functions would hide EINTR.
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+{setup}
+os.chdir(sys.argv[1])
+file = os.open("file", os.O_RDWR | os.O_APPEND)
+print("ready", flush=True)
+sys.stdin.readline()
+print("calling", flush=True)
+{call}
+"""
+
+
+def test_callers_can_be_ended_while_the_cluster_is_away(cluster: testing.Cluster, make_mount: MakeMount) -> None:
+    mount = make_mount(options=("--timeout", "10m")).ready()
+    calls = {
+        "os.stat('missing')": signal.SIGINT,
+        "os.listdir()": signal.SIGKILL,
+        "os.mkdir('new')": signal.SIGTERM,
+        "os.write(file, b'once'); os.fsync(file)": signal.SIGINT,
+        "os.pread(file, 1, 0)": signal.SIGKILL,
+    }
+    with ExitStack() as stack, Client(cluster.servers) as client:
+        callers = []
+        for place, call in enumerate(calls):
+            client.write(f"{place}/file", b"content ")
+            callers.append(stack.enter_context(python(CALL.format(setup="", call=call), mount.path / str(place))))
+            assert callers[-1].stdout.readline() == "ready\n"
+        cluster.kill()
+        for caller in callers:
+            print(file=caller.stdin, flush=True)
+            assert caller.stdout.readline() == "calling\n"
+        for caller, number in zip(callers, calls.values(), strict=True):
+            until(lambda caller=caller: is_waiting(caller.pid))
+            caller.send_signal(number)
+        assert all(caller.wait() for caller in callers)
+    cluster.restart()
+    assert (mount.path / "3/file").read_bytes() in {b"content ", b"content once"}
+    mount.process.terminate()
+    assert mount.exit_status() == 0
+
+
+def test_a_signal_with_a_handler_ends_no_call(cluster: testing.Cluster, make_mount: MakeMount) -> None:
+    mount = make_mount(options=("--timeout", "10m")).ready()
+    calls = {
+        "assert libc.open(b'file', os.O_RDONLY) > 0": signal.SIGALRM,
+        "assert libc.mkdir(b'new', 0o700) == 0": signal.SIGTERM,
+        "assert libc.write(file, b'once', 4) == 4": signal.SIGINT,
+        "assert libc.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB) == 0": signal.SIGUSR1,
+        "os.stat('missing')": signal.SIGKILL,
+    }
+    setup = "for name in 'ALRM', 'TERM', 'INT', 'USR1': signal.signal(signal.Signals['SIG' + name], lambda *_: None)"
+    with ExitStack() as stack, Client(cluster.servers) as client:
+        callers = []
+        for place, call in enumerate(calls):
+            client.write(f"{place}/file", b"")
+            callers.append(stack.enter_context(python(CALL.format(setup=setup, call=call), mount.path / str(place))))
+            assert callers[-1].stdout.readline() == "ready\n"
+        cluster.kill()
+        for caller, number in zip(callers, calls.values(), strict=True):
+            print(file=caller.stdin, flush=True)
+            assert caller.stdout.readline() == "calling\n"
+            until(lambda caller=caller: is_waiting(caller.pid))
+            caller.send_signal(number)
+        callers.pop().wait()  # By now, the mount has looked at the earlier signals too.
+        cluster.restart()
+        assert [caller.wait() for caller in callers] == [0] * len(callers)
+    assert (mount.path / "2/file").read_bytes() == b"once"
+
+
+def test_calls_fail_after_the_timeout_and_the_mount_recovers(cluster: testing.Cluster, make_mount: MakeMount) -> None:
+    mount = make_mount(options=("--timeout", "2")).ready()
+    cluster.kill()
+    assert error_number(mount.path / "file", "w") == errno.EIO
+    assert cluster.servers[0] in mount.errors()
+    assert "is already mounted" in one_line(invoke("fs", "mount", mount.path))
+    cluster.restart()
+    until(lambda: error_number(mount.path / "file", "w") is None)
+    cluster.kill()
+    mount.process.terminate()
+    assert mount.exit_status() == 0
+
+
+def test_the_size_limit_and_a_watch_that_cannot_resume(make_mount):
+    with testing.cluster(max_file_bytes=1000, history_bytes=1 << 16) as cluster, Client(cluster.servers) as client:
+        mount = make_mount(servers=cluster.servers).ready()
+        assert error_of((mount.path / "large").write_bytes, bytes(1001)) == errno.EFBIG
+        client.write("file", b"old")
+        with open(mount.path / "file", "rb", buffering=0) as file:
+            assert file.read() == b"old"
+            mount.process.send_signal(signal.SIGSTOP)
+            try:
+                cluster.stop()
+                cluster.restart()
+                client.patch("file", 0, b"new")
+                client.set_attributes("file", {"mode": "0100600"})
+                for _ in range(200):
+                    client.write("other", bytes(1000))
+            finally:
+                mount.process.send_signal(signal.SIGCONT)
+            until(lambda: os.pread(file.fileno(), 3, 0) == b"new")
+            assert stat.S_IMODE(os.fstat(file.fileno()).st_mode) == 0o600
+
+
+@pytest.mark.parametrize("write", ["mapped[:] = b'new'", "os.write(file, b'new')"])
+def test_writes_lost_at_the_end_give_status_5(cluster: testing.Cluster, make_mount: MakeMount, write: str) -> None:
+    mount = make_mount(options=("--timeout", "2")).ready()
+    with writer_of(mount.path / "file") as run:
+        cluster.kill()
+        run(write)
+        mount.process.terminate()
+        assert mount.exit_status() == 5
+    assert "file: changes were not saved" in mount.errors()
+
+
+def test_unmounting_after_an_outage_has_cost_writes_gives_status_5(
+    cluster: testing.Cluster, make_mount: MakeMount
+) -> None:
+    mount = make_mount(options=("--timeout", "2")).ready()
+    with writer_of(mount.path / "file") as run:  # The process exits without looking at the result of a close.
+        cluster.kill()
+        run("os.write(file, b'new')")
+    subprocess.run(["fusermount3", "-u", "-z", mount.path], check=True)
+    assert mount.exit_status() == 5
