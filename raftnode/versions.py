@@ -5,7 +5,9 @@ member supports a higher version than the cluster uses, it appends an entry that
 From that entry on, newer commands may be in the log, servers of older releases are refused, and they refuse the
 directories.
 
-Version 1 is that of releases which know nothing of this.
+Every log begins at version 1, that of releases which know nothing of this. But a release only serves from an *oldest
+version* on, and refuses servers that don't support that one. So its leader raises the cluster to the oldest version
+without waiting for missing members, and reads and changes wait until then. Lower versions are only replayed.
 """
 
 from __future__ import annotations

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final, TypeAlias
@@ -19,8 +18,6 @@ from fileserver.model.queries import GetStatus
 
 BATCH_FILES: Final = 2000
 BATCH_BYTES: Final = 1024 * 1024
-_UPGRADE_SECONDS: Final = 10.0
-_POLL_SECONDS: Final = 0.05
 
 _Command: TypeAlias = Write | ImportFile | ImportVersion
 Change: TypeAlias = tuple[_Command, int]
@@ -94,14 +91,3 @@ def naming(subject: str = "") -> Iterator[None]:
 def status_of(client: Client) -> Mapping[str, Any]:
     """Return the status of a server. Unlike `Client.status`, this waits for a leader."""
     return expect(Status, run(client.session.call(GetStatus()))).values
-
-
-def cluster_version_of(client: Client) -> int:
-    """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little."""
-    deadline = time.monotonic() + _UPGRADE_SECONDS
-    while True:
-        status = status_of(client)
-        version = int(status.get("cluster_version", 1))
-        if version == status.get("supported_version", 1) or time.monotonic() > deadline:
-            return version
-        time.sleep(_POLL_SECONDS)

@@ -6,11 +6,10 @@ import math
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from functools import cache, partial
 
 import attrs
 
-from fileserver.backup.batches import Change, Sender, cluster_version_of
+from fileserver.backup.batches import Change, Sender
 from fileserver.backup.dumps import Dump, dump_of
 from fileserver.backup.progress import Progress
 from fileserver.client import Client, UnsupportedError
@@ -26,10 +25,7 @@ from fileserver.model.files import (
     File,
     Name,
     attributes_bytes,
-    flags_of,
-    with_flags,
 )
-from fileserver.model.versions import REAL_FILES_SINCE
 
 
 @attrs.define
@@ -37,8 +33,6 @@ class Copied:
     """The outcome of a copy."""
 
     files: int = 0
-    without_attributes: int = 0
-    """How many of them have lost attributes, because the target's cluster version has none."""
     lost: Sequence[Name] = ()
     """The files that the source can't read."""
     has_left_rules: bool = False
@@ -58,22 +52,13 @@ def copy(source: Client, target: Client, prefix: bytes, progress: Progress) -> C
 
 
 def _copy(dump: Dump, target: Client, progress: Progress) -> Copied:
-    started_at, copied, target_version = time.monotonic(), Copied(), cache(partial(cluster_version_of, target))
-
-    def attributes_for(file: File) -> Attributes:
-        if not file.modified_us:
-            return file.attributes
-        if target_version() >= REAL_FILES_SINCE:
-            return _with_mtime(file)
-        flags = with_flags(flags_of(file.attributes))
-        copied.without_attributes += flags != file.attributes
-        return flags
+    started_at, copied = time.monotonic(), Copied()
 
     def writes() -> Iterator[Change]:
         for name, file in dump:
             left_seconds = math.ceil(file.exptime(0) - (time.monotonic() - started_at)) if file.deadline_us else 0
             if left_seconds > 0 or not file.deadline_us:
-                yield Write(name, file.content, left_seconds, attributes_for(file)), file.size
+                yield Write(name, file.content, left_seconds, _with_mtime(file)), file.size
             del file  # Large content is dropped before the next is received.
 
     progress.start(dump.head.files)
@@ -85,6 +70,8 @@ def _copy(dump: Dump, target: Client, progress: Progress) -> Copied:
 
 def _with_mtime(file: File) -> Attributes:
     """Return a file's attributes with its date, if there is room: only a restore can set the date itself."""
+    if not file.modified_us:
+        return file.attributes
     seconds, microseconds = divmod(file.modified_us, MICROSECONDS)
     attributes = tuple(sorted({MTIME_ATTRIBUTE: f"{seconds}.{microseconds:06}", **dict(file.attributes)}.items()))
     return attributes if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX else file.attributes

@@ -18,23 +18,23 @@ from bisect import bisect_right, insort
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import cache, partial
+from functools import partial
 from itertools import islice, starmap
 from typing import Any, BinaryIO, Final, TypeAlias
 
 import attrs
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
-from fileserver.backup.batches import Change, Sender, cluster_version_of, naming, status_of
+from fileserver.backup.batches import Change, Sender, naming, status_of
 from fileserver.backup.dumps import Dump, Interrupted, dump_in
 from fileserver.backup.progress import Progress
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.client.session import expect, run
-from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, Proposal, SetRule
+from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, SetRule
 from fileserver.model.files import File, Name, without_origin
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
+from fileserver.model.versions import VERSION_4
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
@@ -43,6 +43,7 @@ _BUFFER_BYTES: Final = 1024 * 1024
 _ATTEMPTS: Final = 3
 """How often to send a file that is too large to be held in memory."""
 _COUNT_SECONDS: Final = 2.0
+_UPGRADE_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.1
 
 _Filter: TypeAlias = Callable[[Name, File], bool]
@@ -53,11 +54,7 @@ class NotEmpty(Exception):
 
 
 class ClusterTooOld(Exception):
-    """The cluster can't store the attributes, long names or rules in the backup."""
-
-    def __init__(self, what: str, cluster_version: int) -> None:
-        super().__init__(f"{what}, which need cluster version {cluster_version}")
-        self.cluster_version: Final = cluster_version
+    """The cluster can't store the rules in the backup until all servers run this release."""
 
 
 @attrs.define
@@ -105,8 +102,6 @@ class Backup:
     """The files that it lacks, because their content was lost when it was made. They aren't counted in `files`."""
     lost_versions: tuple[Name, ...] = ()
     """The kept versions that it lacks for the same reason, named as in a dump."""
-    has_lost_dates: bool = False
-    """Whether it was restored into a cluster whose version has no dates."""
     has_lost_origins: bool = False
     disabled_rules: tuple[tuple[Name, str], ...] = ()
     """The bucket and id of each lifecycle rule that the restore has disabled, because its date has passed."""
@@ -165,23 +160,15 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
         file.seek(start)
         return dump_in(ArchiveReader(file))
 
-    cluster_version = cache(partial(cluster_version_of, client))
-    needed = VERSION_4 if backup.has_origins else KEPT_VERSIONS_SINCE
-    if backup.settings.rule_set and cluster_version() < needed:
-        raise ClusterTooOld("rules", needed)
-    backup = attrs.evolve(backup, has_lost_origins=backup.has_origins and cluster_version() < VERSION_4)
-    if backup.has_details and cluster_version() < REAL_FILES_SINCE:
-        # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
-        imports = _imports(read(), cluster_version())
-        if any(Proposal((each,)).needed_version > cluster_version() for each, _ in imports):
-            raise ClusterTooOld("attributes or long names", REAL_FILES_SINCE)
-        backup = attrs.evolve(backup, has_lost_dates=True)
+    is_upgraded = bool(backup.has_origins or backup.settings.rule_set or backup.settings.rows) and _is_upgraded(client)
+    if backup.has_origins and not is_upgraded:
+        if backup.settings.rule_set:
+            raise ClusterTooOld
+        backup = attrs.evolve(backup, has_lost_origins=True)  # After a disaster, they aren't worth waiting for.
     orphans = [*_orphans(read(), backup.lost_versions)] if backup.lost_versions else []
     backup.tally.kept_versions -= len(orphans)
     name = backup.checksum.encode()
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
-    if base < backup.version and cluster_version() < RECENT_IMPORTS_SINCE:
-        base = backup.version
     try:
         with naming("restore"):
             resumed_at = expect(int, run(client.session.call_idempotent([BeginImport(name, base)])))
@@ -189,16 +176,25 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
             if rules := [SetRule(it.prefix, int(it.state)) for it in backup.settings.rule_set.rules if it.state]:
                 run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
-        version = cluster_version() if backup.has_details else 1
         for is_wanted in _passes(backup, {*orphans}):
-            _send_files(Sender(client, progress), read, partial(_imports, cluster_version=version, is_wanted=is_wanted))
+            _send_files(Sender(client, progress), read, partial(_imports, is_upgraded=is_upgraded, is_wanted=is_wanted))
         files, versions = _missing(client, backup.tally)
         backup = _without_passed_dates(backup, time.time_ns() // 1000)
-        _end(client, name, _with_jump(backup, resumed_at, cluster_version))
+        _end(client, name, _with_jump(backup, resumed_at, is_upgraded=is_upgraded))
     except (NoSuchFileError, VersionError) as error:
         raise NotEmpty from error
     lost_versions = *backup.lost_versions, *orphans
     return attrs.evolve(backup, lost_versions=lost_versions, missing_files=files, missing_versions=versions)
+
+
+def _is_upgraded(client: Client) -> bool:
+    """Return whether the cluster has version 4. That of a new cluster rises shortly after its start, so wait."""
+    deadline = time.monotonic() + _UPGRADE_SECONDS
+    while (status := status_of(client)).get("cluster_version", 1) < VERSION_4:
+        if status.get("supported_version", 1) < VERSION_4 or time.monotonic() > deadline:
+            return False
+        time.sleep(_POLL_SECONDS)
+    return True
 
 
 def _without_passed_dates(backup: Backup, now_us: int) -> Backup:
@@ -248,11 +244,11 @@ def _missing(client: Client, tally: Tally) -> tuple[int, int]:
     return missing
 
 
-def _with_jump(backup: Backup, resumed_at: int, cluster_version: Callable[[], int]) -> ClusterSettings:
+def _with_jump(backup: Backup, resumed_at: int, *, is_upgraded: bool) -> ClusterSettings:
     """Return the settings with the versions that the restore skips, so that none of them passes for an instant."""
     rule_set = backup.settings.rule_set
     gaps = [*rule_set.rule_gaps, skipped_between(backup.version, resumed_at)]
-    if not rule_set.rules or cluster_version() < VERSION_4:
+    if not rule_set.rules or not is_upgraded:
         gaps = [(prefix, gap) for prefix, gap in gaps if prefix != SKIPPED]
     return attrs.evolve(backup.settings, rule_set=attrs.evolve(rule_set, rule_gaps=gaps))
 
@@ -296,16 +292,15 @@ def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
         yield copy
 
 
-def _imports(dump: Dump, cluster_version: int, is_wanted: _Filter = lambda *_: True) -> Iterator[Change]:
+def _imports(dump: Dump, *, is_upgraded: bool, is_wanted: _Filter) -> Iterator[Change]:
     """Return the commands that load a dump, with as much as the cluster version can store."""
 
     def command(name: Name, file: File) -> Change:
-        modified_us = file.modified_us if cluster_version >= REAL_FILES_SINCE else 0
         name, _, details = name.partition(SEPARATOR)
-        attributes = file.attributes if cluster_version >= VERSION_4 else without_origin(file.attributes)
+        attributes = file.attributes if is_upgraded else without_origin(file.attributes)
         if details:
-            details = UNBROKEN + details if cluster_version >= VERSION_4 else details
-            return ImportVersion(name, file.content, file.version, details, attributes, modified_us), file.size
-        return ImportFile(name, file.content, file.version, file.exptime(0), attributes, modified_us), file.size
+            details = UNBROKEN + details if is_upgraded else details
+            return ImportVersion(name, file.content, file.version, details, attributes, file.modified_us), file.size
+        return ImportFile(name, file.content, file.version, file.exptime(0), attributes, file.modified_us), file.size
 
     return starmap(command, filter(lambda each: is_wanted(*each), dump))

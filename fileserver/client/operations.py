@@ -34,7 +34,7 @@ from fileserver.client.arguments import (
 from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session
-from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
+from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.client.local_file import Readable, Writable
 from fileserver.client.past import (
     explaining_gaps,
@@ -400,10 +400,7 @@ class Operations:
         return await purge_fully(command, self.session.call, self._change)
 
     async def _read_with_attributes(self, name: bytes) -> files.File:
-        try:
-            whole = expect(Excerpt, await self.session.call(ReadRange(name, 0, VERSION_MAX, with_details=True)))
-        except UnsupportedError:  # While a server is that old, no file has attributes.
-            return expect(Contents, await self.session.call(Read(name))).file
+        whole = expect(Excerpt, await self.session.call(ReadRange(name, 0, VERSION_MAX, with_details=True)))
         return whole.file._replace(content=whole.content)
 
     async def _change(self, command: Command) -> int:

@@ -68,7 +68,7 @@ class FileInfo(_Named):
     size_bytes: int
     expires_in_seconds: int
     modified: datetime | None
-    """When the content was last changed, in UTC. None for a folder, and until all servers run 0.3.0 or later."""
+    """When the content was last changed, in UTC. None for a folder."""
     attributes: Mapping[str, str] = attrs.field(hash=False)
     identity: int = attrs.field(default=0, eq=False, kw_only=True)
     """The version that made the file, which renames and edits keep. 0 for a folder, or if it isn't known."""

@@ -15,7 +15,7 @@ from fileserver.client.arguments import encode_client, encode_prefix, whole_numb
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError, UnsupportedError
+from fileserver.client.errors import BadRequestError
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers, users
 from fileserver.model.commands import Proposal, RemoveUser, SetKey, SetQuota, SetUser
@@ -67,10 +67,7 @@ class AsyncUsers:
 
     async def public(self) -> Sequence[tuple[str, bytes]]:
         """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""
-        try:
-            buckets = rule_set_in(await self._session.call(ListRules())).buckets
-        except UnsupportedError:
-            return []  # Older servers have no policies.
+        buckets = rule_set_in(await self._session.call(ListRules())).buckets
         return [(level.decode(), prefix) for each in buckets.values() for level, prefix in each.public]
 
     async def add(

@@ -15,17 +15,15 @@ from fileserver.model.contents import Content, size_of
 from fileserver.model.errors import Error
 from fileserver.model.files import (
     FLAGS_MAX,
-    SHORT_NAME_BYTES_MAX,
     Attributes,
     Exptime,
     File,
     Name,
     has_origin,
-    with_flags,
 )
 from fileserver.model.users import Author
 from fileserver.model.values import value
-from fileserver.model.versions import REAL_FILES_SINCE, VERSION_4
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 
 T = TypeVar("T")
 
@@ -847,19 +845,13 @@ class Proposal:
             size += len(content) if type(content) is bytes else size_of(content)
         return size
 
-    @property
-    def needed_version(self) -> int:
-        """The lowest cluster version that has these commands with these fields."""
-        needed = 1
-        for each in self.commands:
-            attributes = getattr(each, "attributes", ())
-            is_new = attributes and (self.is_transaction or self.once is not None or with_flags(0, attributes))
-            is_long = len(name_in(each)) > SHORT_NAME_BYTES_MAX and type(each) is not SetQuota
-            if is_new or is_long or getattr(each, "modified_us", 0):
-                is_origin = type(each) in (ImportFile, ImportVersion) and has_origin(attributes)
-                needed = max(needed, VERSION_4 if is_origin else REAL_FILES_SINCE)
-            needed = max(needed, DECLARATIONS[type(each)].since)
-        return needed
+    def is_too_new_for(self, cluster_version: int) -> bool:
+        """Return whether a cluster may still have servers of the previous release, which can't execute this."""
+        return cluster_version < SUPPORTED_VERSION and any(
+            DECLARATIONS[type(each)].since > PREVIOUS_VERSION
+            or (isinstance(each, ImportFile | ImportVersion) and has_origin(each.attributes))
+            for each in self.commands
+        )
 
 
 @value

@@ -30,7 +30,6 @@ from fileserver.client.errors import BadRequestError, DeniedError, NoSuchFileErr
 from fileserver.client.past import find_instant, skipping_notes
 from fileserver.client.session import Session, Task, expect, files_in
 from fileserver.model.answers import Status
-from fileserver.model.commands import DECLARATIONS, Proposal, SetLease
 from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import At
 from fileserver.model.names import name_of
@@ -116,8 +115,6 @@ class FileSystem:
         status = expect(Status, await session.call(GetStatus())).values
         if isinstance(size_max := status.get("max_file_bytes"), int):
             self._contents.size_max = size_max
-        if not isinstance(version := status.get("cluster_version"), int) or version < DECLARATIONS[SetLease].since:
-            await session.call(Proposal((SetLease(folder, b"-", 0, False),)))  # The refusal names the old servers.
         if self._options.at is not None:
             skips = self._remote.skips_unknown = self._options.skips_unknown
             instant = await find_instant(session, folder, self._options.at, is_prefix=True, partly=skips)

@@ -24,7 +24,7 @@ from fileserver.host.tls import Encryption
 from fileserver.model.errors import Error
 from fileserver.server.audit_log import audit_log
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.machine import EARLIER, SUPPORTED
+from fileserver.server.backend.machine import PREVIOUS, SUPPORTED
 from fileserver.server.backend.members import addresses_of
 from fileserver.server.backend.unavailability import redirect_to_successor
 from fileserver.server.blobs.blob_store import BlobStore
@@ -256,7 +256,7 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
         server_id=server_id,
         configuration=members,
         supported_version=SUPPORTED,
-        earlier_versions=EARLIER,
+        oldest_version=PREVIOUS,
         started_at_ms=time.time_ns() // 1_000_000,
         raft=Options(
             election_timeout_us_min=config.election_timeout_min_us,
@@ -296,6 +296,7 @@ def _transport(
             members_hash=hash_members(members.configuration.electors),
             addresses=addresses_of(config.server(server_id)),
             supported_version=SUPPORTED.number,
+            oldest_version=PREVIOUS,
         ),
         listen=_link_address(listen_on),
         peers={

@@ -27,6 +27,7 @@ import cbor2
 from raftnode.cluster_id import is_older
 from raftnode.network.frames import BadFrame, FrameDecoder, frame
 from raftnode.network.links import Link
+from raftnode.versions import FIRST_VERSION, ClusterVersion
 
 LOWEST_VERSION = 11
 HIGHEST_VERSION = 11
@@ -75,6 +76,8 @@ class Hello:
     """The first release that supports ``cluster_version``."""
     recipient: int = 0
     """The id of the server that was dialled; 0 in answers, and from releases that don't say."""
+    oldest_version: ClusterVersion = FIRST_VERSION
+    """The cluster version that this server requires its peers to support. It isn't sent."""
 
 
 def hash_members(server_ids: Iterable[int]) -> int:
@@ -134,6 +137,11 @@ def refusal_reason(theirs: Hello, ours: Hello, expected: Collection[int]) -> str
                 f"the cluster uses version {new.cluster_version}, and server {old.server_id} supports only version "
                 f"{old.supported_version}: upgrade it to release {new.needed_release} or later"
             )
+    if theirs.supported_version < ours.oldest_version.number:
+        return (
+            f"{they} runs a release that is too old for {we}: go through release {ours.oldest_version.release} on all "
+            "servers first, or stop all servers and then upgrade them"
+        )
     if theirs.members_index == ours.members_index == 0 and theirs.members_hash != ours.members_hash:
         return f"{they} and {we} have different lists of servers: configure the same server ids everywhere"
     if theirs.server_id not in expected:
@@ -163,7 +171,7 @@ def _versions(hello: Hello) -> str:
 def encode_hello(hello: Hello) -> bytes:
     """Encode a hello; a long refusal is truncated."""
     hello = attrs.evolve(hello, refusal=hello.refusal[:_REFUSAL_LENGTH_MAX])
-    return cbor2.dumps([_MAGIC, *attrs.astuple(hello)])
+    return cbor2.dumps([_MAGIC, *attrs.astuple(hello)[: len(_FIELD_TYPES)]])
 
 
 def decode_hello(data: bytes) -> Hello:

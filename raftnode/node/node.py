@@ -17,7 +17,7 @@ What is sent never relies on a state that isn't on disk yet (:mod:`statemachine.
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, Protocol
 
@@ -61,7 +61,7 @@ from statemachine.interface.events import (
     Timeout,
     TransferLeadership,
 )
-from statemachine.interface.messages import AppendEntries, ReadIndexResult
+from statemachine.interface.messages import AppendEntries, ReadIndexResult, TimeoutNow
 from statemachine.interface.ready import ChunkToSend, Outgoing, Ready
 from statemachine.raft import Raft
 from statemachine.state.disk import Restored, SnapshotMeta
@@ -161,6 +161,7 @@ class Node:
             new_nonce(generator, options.started_at_ms),
             self._send_proposals,
         )
+        self._proposer.is_paused = self._version < options.oldest_version
         self.submissions: Final = self._proposer.submissions
         """This server's batches that have no result yet."""
         self._barriers = ReadBarriers()
@@ -370,7 +371,7 @@ class Node:
         self._proposer.propose(now_us)
         if barriers.behind_batches:
             barriers.give_up_late_batches(now_us)
-        if barriers.gathering:
+        if barriers.gathering and not self._proposer.is_paused:
             self._ask_for_barrier(now_us)
         if raft.has_output:
             self._carry_out()
@@ -480,20 +481,34 @@ class Node:
 
         A leader first applies the entries of earlier terms, which may have raised it already.
         """
-        raft, supported = self.raft, self.options.supported_version
+        raft, oldest, supported = self.raft, self.options.oldest_version, self.options.supported_version
         version = self.replica.version
         if version != self._version:
             self._version = version
             self._transport.require_version(max(version, self._required_version))
             self._saver.upgrade_log()
             self._log("cluster version", number=version.number)
-        may_raise = raft.is_leader and version.number < supported.number
-        if may_raise and raft.log.term_at(self.replica.applied_index) == raft.current_term:
+            self._proposer.is_paused = version.number < oldest.number
+        if raft.leader_id is None or raft.log.term_at(self.replica.applied_index) != raft.current_term:
+            return
+        if raft.is_leader:
             servers = raft.configuration.members | raft.progress.keys()  # Removed ones may still get entries.
-            common = min(self.supported_version(server) or 0 for server in servers)
-            known = (*self.options.earlier_versions, supported)
-            if higher := [each for each in known if version.number < each.number <= common]:
-                self._appender.append_upgrade(max(higher), now_us)
+            target = supported if self._all_support(servers, supported) else oldest
+            if version.number < target.number:
+                self._appender.append_upgrade(target, now_us)
+        elif self._proposer.is_paused and self._is_held_back_by(raft.leader_id):
+            raft.step(Receive(raft.leader_id, TimeoutNow(raft.current_term)), now_us)  # Take over, and raise it.
+
+    def _is_held_back_by(self, leader_id: int) -> bool:
+        """Return whether a leader of an earlier release waits for a missing member before it raises the version."""
+        return (
+            self.replica.applied_index >= self.raft.known_commit_index
+            and 0 < (self.supported_version(leader_id) or 0) < self.options.supported_version.number
+            and not self._all_support(self.raft.configuration.members, self.options.oldest_version)
+        )
+
+    def _all_support(self, servers: Iterable[int], version: ClusterVersion) -> bool:
+        return all((self.supported_version(server) or 0) >= version.number for server in servers)
 
     def _add_batch(self, batch: Submission, now_us: int) -> None:
         self.submissions.add(batch)

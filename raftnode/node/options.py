@@ -19,8 +19,8 @@ class NodeOptions:
     raft: Options = attrs.field(factory=Options)
     supported_version: ClusterVersion = FIRST_VERSION
     """The highest cluster version that the application knows."""
-    earlier_versions: tuple[ClusterVersion, ...] = ()
-    """Lower ones that the cluster can rise to while some members support no more."""
+    oldest_version: ClusterVersion = FIRST_VERSION
+    """The lowest cluster version in which the application can serve."""
     started_at_ms: int = 0
     """The date of this start, in milliseconds since 1970. If the server founds a cluster, its id has this date."""
     snapshot_log_bytes: int = 64 << 20

@@ -36,6 +36,8 @@ class Proposer:
     ) -> None:
         """``nonce`` is a random number above 0, new for each run of the server; ``send`` sends to another server."""
         self.submissions: Final = Submissions()
+        self.is_paused = False
+        """Whether this server's own proposals wait, because the cluster version is too low for them."""
         self._raft = raft
         self._replica = replica
         self._appender = appender
@@ -62,6 +64,8 @@ class Proposer:
 
     def deadline_us(self, now_us: Callable[[], int]) -> int:
         """Return when something has to be proposed even if nothing happens before."""
+        if self.is_paused:
+            return NEVER_US
         if self._raft.is_leader:
             return min(self._retry_us, self._appender.deadline_us(now_us))
         return NEVER_US if self._raft.leader_id is None else self._retry_us
@@ -85,7 +89,11 @@ class Proposer:
     def propose(self, now_us: int) -> None:
         """Bring what is to be proposed to the leader's log."""
         raft = self._raft
-        if raft.leader_id is not None and (now_us >= self._retry_us or self.submissions.can_take):
+        if (
+            raft.leader_id is not None
+            and not self.is_paused
+            and (now_us >= self._retry_us or self.submissions.can_take)
+        ):
             own = self._take_own(now_us)
             if raft.is_leader:
                 self._appender.add(raft.server_id, own)

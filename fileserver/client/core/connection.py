@@ -44,7 +44,6 @@ from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, St
 from fileserver.model.commands import Proposal
 from fileserver.model.queries import GetStatus
 from fileserver.model.s3.puts import small_put_in
-from fileserver.model.versions import PUTS_SINCE
 from fileserver.protocol.encoder import encode_line, encode_put
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item
@@ -208,8 +207,8 @@ class Connection:
         return replies
 
     def _as_put(self, transaction: Proposal) -> list[bytes] | None:
-        """Return a transaction as one request, if it is a small put and the server is known to understand that."""
-        write = small_put_in(transaction) if self.status.get("cluster_version", 1) >= PUTS_SINCE else None
+        """Return a transaction as one request, if it is a small put."""
+        write = small_put_in(transaction)
         return None if write is None else encode_put(write, transaction.once)
 
     def introduction(self, author: bytes) -> list[bytes]:

@@ -48,7 +48,7 @@ class Place:
         self._front: deque[int] = deque()
         """If this waiter was found to be first: the versions in the queue, beginning with its own."""
         self.is_possible = not is_too_long(self._prefix + b"00" * _RANDOM_BYTES)
-        """False if the waiter has to do without the queue. Cluster version 1 has a lower limit, which `join` finds."""
+        """False if the waiter has to do without the queue."""
 
     async def join(self) -> None:
         """Go to the end of the queue, unless the cluster refuses that, for example because of a quota."""

@@ -36,8 +36,6 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
         while True:
             is_complete = False
             try:
-                if not transfer.client.keeps_attributes:
-                    await transfer.client.check_status()
                 watch = watch or await _begin_watch(transfer)  # Before the listing, so that no change falls in between.
                 is_complete = await get.run()
             except NoSuchFileError as error:

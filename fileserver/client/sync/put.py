@@ -95,14 +95,11 @@ class Put:
         """Return whether a refused file is of a kind that the cluster can't have under an earlier name."""
         if (file := tree.files.get(path)) is None:
             return path in tree.temporary
-        is_impossible_link = stat.S_ISLNK(file.mode) and not self._transfer.client.keeps_attributes
-        return is_impossible_link or stat.S_IFMT(file.mode) in SPECIAL_KINDS
+        return stat.S_IFMT(file.mode) in SPECIAL_KINDS
 
     def _why_not(self, path: bytes, file: LocalFile) -> str | None:
         if kind := SPECIAL_KINDS.get(stat.S_IFMT(file.mode)):
             return f"it is {kind}; only files, directories and links can be stored"
-        if stat.S_ISLNK(file.mode) and not self._transfer.client.keeps_attributes:
-            return "it is a symbolic link, which can't be stored until all servers are upgraded"
         remote_path = self._transfer.remote_path(path)
         try:
             remote_path.decode()
@@ -158,7 +155,7 @@ class Put:
         if path not in self._parents:
             return True
         local, remote = self._local[path], self._remote.get(path)
-        if not self._transfer.client.keeps_attributes or is_foreign(self._transfer, local):
+        if is_foreign(self._transfer, local):
             return False
         stored = USUAL_DIRECTORY_PERMISSIONS if remote is None or remote.permissions is None else remote.permissions
         return permissions_of(local.mode) != stored
@@ -213,7 +210,7 @@ class Put:
         return True
 
     def _has_same_mode(self, local: LocalFile, remote: RemoteFile) -> bool:
-        if remote.is_link or is_foreign(self._transfer, local) or not self._transfer.client.keeps_attributes:
+        if remote.is_link or is_foreign(self._transfer, local):
             return True
         if remote.permissions is not None:
             return remote.permissions == permissions_of(local.mode)
@@ -240,9 +237,7 @@ class Put:
             mode = mode if remote.permissions is None else stat.S_IFMT(mode) | remote.permissions
         attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()
         attributes.update(remote.owner if remote else ())  # Otherwise the owner couldn't read a private file any more.
-        await transfer.client.write(
-            name_of(remote_path), content, attributes=attributes if transfer.client.keeps_attributes else None
-        )
+        await transfer.client.write(name_of(remote_path), content, attributes=attributes)
 
     async def _delete(self, path: bytes, _: Meter) -> None:
         remote = self._remote[path]

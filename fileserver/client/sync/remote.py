@@ -18,7 +18,7 @@ from fileserver.client.session import expect, files_in
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.sync.paths import is_directory
 from fileserver.client.watches.watch import AsyncWatch, Watcher
-from fileserver.model.answers import Details, Metadata
+from fileserver.model.answers import Details
 from fileserver.model.commands import Check, Proposal
 from fileserver.model.files import MTIME_ATTRIBUTE, Attributes, File, Name
 from fileserver.model.metadata import (
@@ -31,8 +31,7 @@ from fileserver.model.metadata import (
     permissions_of,
 )
 from fileserver.model.names import is_too_long, name_of, path_of
-from fileserver.model.queries import Info, ListFiles, Stat
-from fileserver.model.versions import REAL_FILES_SINCE
+from fileserver.model.queries import Info, ListFiles
 
 
 class RemoteFile(NamedTuple):
@@ -60,8 +59,6 @@ class RemoteFile(NamedTuple):
 class Remote(Operations):
     """A client with the listings and watches that transfers need."""
 
-    keeps_attributes = True
-    """Whether the cluster version has dates and attributes."""
     has_damage = False
     """Whether a server has found damaged content, and hasn't been able to repair it."""
     shown_instant: Instant | None = None
@@ -70,7 +67,7 @@ class Remote(Operations):
     @classmethod
     @asynccontextmanager
     async def connected(cls, options: Options) -> AsyncIterator[Remote]:
-        """Yield a client with connections of its own, which knows what the cluster supports."""
+        """Yield a client with connections of its own, which has checked the status."""
         client = cls(options.async_session())
         try:
             await client.check_status()
@@ -79,14 +76,8 @@ class Remote(Operations):
             await client.close()
 
     async def check_status(self) -> None:
-        """Find out what the cluster supports, and how it is."""
+        """Find out whether the cluster has damaged content."""
         status = await self.status()
-        if status.get("cluster_version", 1) < REAL_FILES_SINCE <= status.get("supported_version", 1):
-            # The server may have lost its disk. Unlike the status, a read waits for one that has caught up.
-            with suppress(DeniedError):
-                await self.session.call(ListFiles(b"", limit=1))
-            status = await self.status()
-        self.keeps_attributes = status.get("cluster_version", 1) >= REAL_FILES_SINCE
         self.has_damage |= bool(status.get("content", {}).get("damaged_files"))
 
     async def prefer_leader(self) -> None:
@@ -97,7 +88,7 @@ class Remote(Operations):
 
     async def tree(self, folder: bytes, limit: int | None = None) -> dict[bytes, RemoteFile]:
         """Return the files below a folder at one instant, by their relative paths."""
-        query = ListFiles(_name_of_prefix(folder), limit=limit, with_details=self.keeps_attributes)
+        query = ListFiles(_name_of_prefix(folder), limit=limit, with_details=True)
         if self.shown_instant is None:
             files = files_in(await self.session.call(query))
         else:
@@ -111,9 +102,7 @@ class Remote(Operations):
             if self.shown_instant is not None:
                 async with self._file_at(name, self.shown_instant.version) as then:
                     return _described(name, expect(Details, await self.session.call(Info(name, version=then))).file)
-            if self.keeps_attributes:
-                return _described(name, expect(Details, await self.session.call(Info(name))).file)
-            return _described(name, expect(Metadata, await self.session.call(Stat(name))).file)
+            return _described(name, expect(Details, await self.session.call(Info(name))).file)
         except NoSuchFileError:
             return None
 

@@ -18,13 +18,12 @@ from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import LateReplyError, NoReplyError
 from fileserver.client.core.messages import encode, expect, successful
 from fileserver.client.core.session import Session
-from fileserver.client.errors import GoneError, ProtocolError
+from fileserver.client.errors import ProtocolError
 from fileserver.client.watches.feed import Feed
 from fileserver.model.answers import EventPage, Progress, Status, Watching
-from fileserver.model.errors import Invalid
 from fileserver.model.queries import GetProgress, GetStatus, Watch
 from fileserver.protocol.reply_parser import Item
-from fileserver.protocol.requests import Request, Unwatch
+from fileserver.protocol.requests import Request
 
 
 class Stage(IntEnum):
@@ -78,7 +77,7 @@ class Dialogue:
 
 
 class Subscription:
-    """A connection to a server that marks the ends of transactions."""
+    """A watch on one connection."""
 
     def __init__(self, session: Session, dialogue: Dialogue, feed: Feed, prefix: bytes, with_content: bool) -> None:
         self.connection: Final = dialogue.connection
@@ -86,12 +85,10 @@ class Subscription:
         self._session: Final = session
         self._dialogue: Final = dialogue
         self._feed: Final = feed
-        self._prefix: Final = prefix
-        self._with_content: Final = with_content
         self._checked_at = self._status_at = session.driver.now()
         self._asked_at = session.driver.lease_time()
         """When the last check began. Its reply proves that the feed had every change up to then."""
-        self._begin()
+        dialogue.request(Watch(feed.resume_after, prefix, with_content, with_commits=True), self._on_watching)
 
     def close(self) -> None:
         """Close the connection. This also wakes a thread that is waiting for the server."""
@@ -105,7 +102,7 @@ class Subscription:
         Raises AttemptError and ClientError, after which the connection is useless.
         """
         stream, driver = self.connection.stream, self._session.driver
-        if not self._dialogue.expected and (driver.now() >= self._checked_at + check_seconds or self._needs_boundary):
+        if not self._dialogue.expected and driver.now() >= self._checked_at + check_seconds:
             self._checked_at, self._asked_at = driver.now(), driver.lease_time()
             self._check()
         if not await self._dialogue.exchange(until, self._checked_at + check_seconds):
@@ -118,27 +115,15 @@ class Subscription:
         expected = self._dialogue.expected
         if type(item) is EventPage:
             self._add_events(item)
-        elif type(item) is Invalid and expected and type(expected[0][0]) is GetProgress:
-            pass  # A stopping server of release 0.2.0 denies that it is watching. The real reason follows.
         else:
             successful(item, self.connection.server)
             if not expected:
                 raise ProtocolError(f"expected an event, got {type(item).__name__}")
             expected.popleft()[1](item)
 
-    # What depends on the server's release
-
-    @property
-    def _needs_boundary(self) -> bool:
-        return False
-
-    def _begin(self) -> None:
-        watch = Watch(self._feed.resume_after, self._prefix, self._with_content, with_commits=True)
-        self._dialogue.request(watch, self._on_watching)
-
     def _on_watching(self, reply: Item) -> None:
         self._feed.advance(expect(Watching, reply).after)
-        self.stage = max(self.stage, Stage.ACCEPTED)
+        self.stage = Stage.ACCEPTED
 
     def _add_events(self, page: EventPage) -> None:
         for event in page.events:
@@ -158,70 +143,3 @@ class Subscription:
 
     def _on_status(self, reply: Item) -> None:
         self._session.servers.learn_members(expect(Status, reply).values, self.connection.server)
-
-
-class LegacySubscription(Subscription):
-    """A connection to a cluster of version 1, which doesn't say where transactions end.
-
-    The cluster's latest version is always a boundary, and a watch that begins now reveals it. So this interrupts the
-    real watch with such a probe, and then catches up with that version.
-    """
-
-    needs_age = False
-    """Whether to probe at each check. Otherwise that is only done when a change is held back."""
-    _is_probing = False
-    _latest: int | None = None
-    """The boundary that is being caught up with."""
-
-    @property
-    def _needs_boundary(self) -> bool:
-        return self._feed.held is not None
-
-    def _begin(self) -> None:
-        self._dialogue.request(Watch(None, self._prefix, with_content=False), self._on_latest)
-        self._dialogue.request(Unwatch(), self._resume)
-
-    def _on_latest(self, reply: Item) -> None:
-        self._is_probing, self._latest = True, expect(Watching, reply).after
-        if self._feed.position is None:
-            self._feed.advance(self._latest)
-        elif self._feed.position > self._latest:  # The position stems from another cluster.
-            raise GoneError(self._latest + 1)
-
-    def _resume(self, _reply: Item) -> None:
-        self._is_probing = False
-        self._dialogue.request(Watch(self._feed.position, self._prefix, self._with_content), self._on_watching)
-        self._reach(self._feed.position or 0)
-
-    def _on_watching(self, reply: Item) -> None:
-        super()._on_watching(reply)
-        self._catch_up()
-
-    def _add_events(self, page: EventPage) -> None:
-        if not self._is_probing:
-            for event in page.events:
-                self._reach(event.version - 1)
-                self._feed.add(event)
-                self._reach(event.version)
-
-    def _check(self) -> None:
-        self._dialogue.request(GetProgress(), self._on_progress)
-        if self.needs_age or self._needs_boundary:
-            self._dialogue.request(Unwatch(), lambda _: None)
-            self._begin()
-
-    def _on_progress(self, reply: Item) -> None:
-        version = expect(Progress, reply).version
-        self._feed.advance(version)
-        self._reach(version)
-        self._catch_up()
-        self.stage = Stage.PROVEN
-
-    def _catch_up(self) -> None:
-        if self._latest is not None:
-            self._dialogue.request(GetProgress(), self._on_progress)
-
-    def _reach(self, version: int) -> None:
-        if self._latest is not None and version >= self._latest:
-            self._feed.commit(self._latest, self._asked_at)
-            self._latest = None

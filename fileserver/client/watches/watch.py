@@ -24,10 +24,9 @@ from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.results import Change
 from fileserver.client.single_reader import SingleReader
 from fileserver.client.watches.feed import Feed
-from fileserver.client.watches.subscription import Dialogue, LegacySubscription, Stage, Subscription
+from fileserver.client.watches.subscription import Dialogue, Stage, Subscription
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead
-from fileserver.model.versions import SUBSCRIPTIONS_SINCE
 
 T = TypeVar("T")
 SILENCE_SECONDS = 3.0
@@ -163,13 +162,7 @@ class Watcher:
         if not self.is_loaded:
             await self._load_files(connection)
         dialogue = Dialogue(self.driver, connection, self._patience_seconds)
-        arguments = self._session, dialogue, self.feed, self._prefix, self._with_content
-        subscription: Subscription
-        if connection.status.get("cluster_version", 1) >= SUBSCRIPTIONS_SINCE:
-            subscription = Subscription(*arguments)
-        else:
-            subscription = LegacySubscription(*arguments)
-            subscription.needs_age = self._confirm_seconds < math.inf
+        subscription = Subscription(self._session, dialogue, self.feed, self._prefix, self._with_content)
         self._subscription = subscription
         while subscription.stage is Stage.REQUESTED:
             await self._receive(subscription, math.inf)

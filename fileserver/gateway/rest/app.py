@@ -60,7 +60,7 @@ class RestApi:
             "/files": {**_readable(lists.list_files), "DELETE": folders.delete},
             "/files/*": {
                 **_readable(files.read),
-                "PUT": partial(files.write, size_max=size_max, cluster=files.ClusterVersion()),
+                "PUT": partial(files.write, size_max=size_max),
                 "POST": partial(files.append, size_max=size_max),
                 "PATCH": files.touch,
                 "DELETE": files.delete,

@@ -205,7 +205,7 @@ class RunOptions:
     founders: bool = True
     """Whether servers know that their cluster is new, as with bin/start_cluster."""
     old_servers: float = 0.0
-    """The fraction of servers that support only the first cluster version, until a restart upgrades them."""
+    """The fraction of servers that support only the previous cluster version, until a restart upgrades them."""
     blobs: BlobOptions = BlobOptions(memory_bytes=1 << 30)  # noqa: RUF009 - it is frozen
     blob_bytes: int = BLOB_BYTES_MAX
     """How much of an upload goes into each blob."""
@@ -291,12 +291,8 @@ class RunOptions:
         return attrs.evolve(self, blobs=blobs, blob_bytes=rng.choice((BLOCK_BYTES, 2 * BLOCK_BYTES, BLOB_BYTES_MAX)))
 
     def with_much_large_content(self) -> RunOptions:
-        """Return options under which the history soon frees blobs. Cluster version 1 has all content in snapshots."""
-        return attrs.evolve(
-            self,
-            history_bytes=min(self.history_bytes, 1_000_000),
-            snapshot_log_bytes=max(self.snapshot_log_bytes, 100_000 if self.old_servers else 0),
-        )
+        """Return options under which the history soon frees blobs."""
+        return attrs.evolve(self, history_bytes=min(self.history_bytes, 1_000_000))
 
     def with_large_state(self, files: int) -> RunOptions:
         """Return options that suit large files, or many: no tiny chunks, and no snapshot every few entries."""

@@ -222,12 +222,7 @@ class _Recovery:
         if server.service.stagings.travelling_bytes or (stagings.promised and not stagings.reservations):
             return f"server {server.server_id} still counts the blobs of uploads that have ended"
         chunks = [*server.machine.snapshot()]
-        # Before cluster version 3, the stagings of a server that never starts again stay until it is removed.
-        replica = server.node.replica
-        dead = {replica.session_number(it.server_id) for it in self._servers if it.retired and not it.has_left}
-        if any(
-            staged.session not in dead or server.store.cluster_version >= 3 for staged in server.store.stagings.staged()
-        ):
+        if any(server.store.stagings.staged()):
             return f"server {server.server_id} keeps an upload that nobody completes"
         clients = self._environment.consistency.model.clients
         client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)

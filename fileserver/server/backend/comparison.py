@@ -12,12 +12,11 @@ from hashlib import blake2b
 from typing import Final
 
 from fileserver.model.blobs import Extent
-from fileserver.model.commands import DECLARATIONS, Proposal, ReportDigest
+from fileserver.model.commands import Proposal, ReportDigest
 from fileserver.model.contents import pieces_of
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import File
 from fileserver.model.names import path_of
-from fileserver.server.backend.unavailability import upgrade_needed
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
@@ -33,7 +32,6 @@ UNREADABLE_PAUSE_US: Final = 1_000_000
 UNREADABLE_ATTEMPTS: Final = 120
 """After this many failed reads, the comparison gives up: its view keeps deleted content from being freed."""
 DIGEST_BYTES: Final = 16
-DIGESTS_SINCE: Final = DECLARATIONS[ReportDigest].since
 
 
 class Comparison:
@@ -69,8 +67,6 @@ class Comparison:
             return Invalid(Reason.NO_CHECKPOINT)
         if digest == self.digest.encode():
             return None
-        if self._store.cluster_version < DIGESTS_SINCE:
-            return upgrade_needed(self._node, DIGESTS_SINCE)
         witnesses = {server for server, reported in checkpoint.digests.items() if reported == digest}
         if not self._node.raft.configuration.is_quorum(witnesses - {self._node.options.server_id}):
             return Invalid(Reason.DIGEST_UNCONFIRMED)
@@ -160,15 +156,12 @@ class Comparison:
         return None
 
     def _report(self, checkpoint: CheckpointState, digest: str) -> None:
-        def reported(_results: object = None) -> None:
+        def reported(_results: object) -> None:
             if self._store.checkpoint is checkpoint:
                 self.digest = digest
 
-        if self._store.cluster_version < DIGESTS_SINCE:
-            reported()
-        else:
-            proposal = Proposal((ReportDigest(checkpoint.name, self._node.options.server_id, digest.encode()),))
-            self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
+        proposal = Proposal((ReportDigest(checkpoint.name, self._node.options.server_id, digest.encode()),))
+        self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
 
 
 def _update(digest: blake2b, pieces: Sequence[bytes]) -> None:

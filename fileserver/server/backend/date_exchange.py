@@ -38,13 +38,20 @@ class DateExchange:
         if (session := self._node.submissions.session) != self._session:
             self._session = session
             self.update()  # A server with a session has applied the log, which rules out earlier dates.
-        is_known = self._date.is_known or self._store.cluster_version < VERSION_4
+        is_known = self._date.is_known or not self._all_report
         return self._date.read_us() if session and is_known else 0
 
     def update(self) -> DateReport:
         """Compare the clocks now."""
         raft = self._node.raft
-        return self._date.update(raft.server_id, raft.configuration.electors, raft.leader_id)
+        return self._date.update(
+            raft.server_id, raft.configuration.electors, raft.leader_id, all_report=self._all_report
+        )
+
+    @property
+    def _all_report(self) -> bool:
+        """Whether no member can run release 0.4.0, which sends no reports."""
+        return self._store.cluster_version >= VERSION_4
 
     async def run(self, say: Say) -> None:
         """Ask for the reports that are needed, until cancelled."""

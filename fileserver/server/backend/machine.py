@@ -11,7 +11,7 @@ from typing import Any, Final
 import attrs
 
 from fileserver.model.commands import Result
-from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.batches import BadBatch, Payload
 from fileserver.store.formats.results import pack_results, unpack_results, without_large_content
 from fileserver.store.formats.snapshot import StoreRestore
@@ -20,7 +20,7 @@ from raftnode.sessions.entries import BadEntry
 from raftnode.versions import ClusterVersion
 
 SUPPORTED: Final = ClusterVersion(SUPPORTED_VERSION, FIRST_RELEASES[SUPPORTED_VERSION])
-EARLIER: Final = tuple(ClusterVersion(number, FIRST_RELEASES[number]) for number in range(2, SUPPORTED_VERSION))
+PREVIOUS: Final = ClusterVersion(PREVIOUS_VERSION, FIRST_RELEASES[PREVIOUS_VERSION])
 
 
 @attrs.frozen(slots=True)

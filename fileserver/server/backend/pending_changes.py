@@ -84,11 +84,7 @@ class PendingChanges:
         return submission
 
     def encode_early_batches_again(self) -> None:
-        """Use the cluster version that this server has learned by catching up. Call this before they are proposed.
-
-        A server with an empty disk begins at version 1, whose batches have no date. Their files would get the date of
-        the cluster's previous change, however old that is.
-        """
+        """Add the date that this server has learned by catching up. Call this before the batches are proposed."""
         self.has_early_batches = False
         for batch, changes in [*self.in_flight.items()]:
             if not changes.submission.proposed:

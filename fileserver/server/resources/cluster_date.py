@@ -20,7 +20,6 @@ import attrs
 
 from fileserver.model.files import DATE_US_MAX, MICROSECONDS
 from fileserver.model.skew import TOLERANCE_US
-from fileserver.model.versions import VERSION_4
 from fileserver.protocol.details import format_date
 from fileserver.store.store import Store
 from fileserver.store.tables.date_table import PROBATION_US
@@ -133,7 +132,14 @@ class ClusterDate:
         heard = self._heard.get(server_id)
         return self._has_doubts or heard is None or self._now_us() >= heard.refresh_us(self._offset_us)
 
-    def update(self, server_id: int = 1, voters: Collection[int] = (1,), leader_id: int | None = None) -> DateReport:
+    def update(
+        self,
+        server_id: int = 1,
+        voters: Collection[int] = (1,),
+        leader_id: int | None = None,
+        *,
+        all_report: bool = True,
+    ) -> DateReport:
         """Compare the clocks, and return the report for the others. The defaults are for a standalone server."""
         now_us = self._now_us()
         wall_us = self._wall_us() - now_us
@@ -152,7 +158,7 @@ class ClusterDate:
             self._choose(agreed_us, now_us)
         elif (leader := heard.get(leader_id or 0)) and leader.report.agreed_us:
             self._choose(leader.report.agreed_us - leader.at_us, now_us)
-        elif self._store.cluster_version < VERSION_4:  # Earlier releases send no reports.
+        elif not all_report:  # Waiting for a majority of reports may be in vain.
             self._choose(own_us, now_us)
             self.is_known = False
         is_behind_log = self._chosen_us < logged_us - TOLERANCE_US

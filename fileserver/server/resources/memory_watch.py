@@ -24,7 +24,6 @@ import trio
 from fileserver.host import heap
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
-from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.resources.free_memory import FreeMemory, Memory
 from fileserver.store.store import Store
@@ -147,7 +146,7 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
     """Estimate the memory that files, kept versions and multipart uploads take, apart from blobs on disk."""
     multipart = store.multipart
     overhead_bytes = (store.files + multipart.entries) * FILE_BYTES + store.kept.rows * ROW_BYTES
-    if not has_disk or store.cluster_version < BLOBS_SINCE:
+    if not has_disk:
         return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
     return overhead_bytes + store.table.resident_bytes + store.kept.resident_bytes + small_parts_bytes

@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.commands import DECLARATIONS, Command, ForgetContent, ForgetDeleted, Proposal
+from fileserver.model.commands import Command, ForgetContent, ForgetDeleted, Proposal
 from fileserver.model.events import EventKind
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
@@ -23,8 +23,6 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say, Signal
 
 LOOK_US: Final = 250_000
-FORGOTTEN_AT_ONCE: Final = 10_000
-"""How many changes one command forgets, which takes about 10 ms."""
 SMALL_BYTES_MIN: Final = 1 << 20
 """Deleting less small content than this makes no room worth losing it for."""
 _SEARCHED_AT_ONCE: Final = 1000
@@ -85,8 +83,7 @@ class Reclaimer:
 
     @property
     def _is_needed(self) -> bool:
-        is_supported = self._store.cluster_version >= DECLARATIONS[ForgetContent].since
-        return is_supported and self._node.disk_space.is_full and self._node.refuses_changes
+        return self._node.disk_space.is_full and self._node.refuses_changes
 
     def _may_have_deleted(self, version: int) -> bool:
         """Return whether a change has removed a file, or isn't in the history."""
@@ -96,12 +93,7 @@ class Reclaimer:
 
     async def _reclaim(self, version: int) -> None:
         self._say("dropping deleted content from the history", why="the disk was full", version=version)
-        history = self._store.history
-        if history.runs.separates_large:
-            await self._forget_small_files(version)
-        else:
-            for step in range(history.first_with_content + FORGOTTEN_AT_ONCE, version, FORGOTTEN_AT_ONCE):
-                await self._forget(step)
+        await self._forget_small_files(version)
         for _ in range(SNAPSHOTS):
             index = await self._forget(version)
             self._node.request_snapshot()

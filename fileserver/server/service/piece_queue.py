@@ -19,7 +19,6 @@ from fileserver.model.commands import (
     Prepend,
     Proposal,
     PutPart,
-    SealStaging,
     StageBlob,
     StagePiece,
     Write,
@@ -133,8 +132,6 @@ class Step(NamedTuple):
 
     piece: QueuedPiece
     """The step's last piece, without the data."""
-    freed_bytes: int = 0
-    """How much memory it frees by being applied."""
     blocks: Sequence[bytes] = ()
     """The bytes of the blob that it promises."""
 
@@ -142,11 +139,11 @@ class Step(NamedTuple):
 class PiecePipeline:
     """The pieces of one staging. Those of large content are queued, then *unsealed*, and at last part of a blob.
 
-    From cluster version 3 on, unsealed pieces wait here, and their blob is *travelling* until a majority has it.
-    Before, they go through the log and wait in the store. Either way, they count as memory for stagings until then.
+    Unsealed pieces wait here, and their blob is *travelling* until a majority has it. Until then, they count as memory
+    for stagings.
     """
 
-    def __init__(self, number: int, memory: StagingMemory, *, is_beside_log: bool) -> None:
+    def __init__(self, number: int, memory: StagingMemory) -> None:
         self.number: Final = number
         self.queue: Final = PieceQueue()
         self.in_flight: Final[deque[Step]] = deque()
@@ -156,7 +153,6 @@ class PiecePipeline:
         self.are_in_store = False
         """Whether the store may have pieces, which have to be used or dropped."""
         self.is_discarded = False
-        self.is_beside_log: Final = is_beside_log
         self.unsealed: list[QueuedPiece] = []
         """The unsealed pieces that wait here."""
         self._memory: Final = memory
@@ -176,7 +172,7 @@ class PiecePipeline:
 
     def gather(self) -> int:
         """Add the next piece to the next blob if it belongs there, and return its size; otherwise 0."""
-        if not self.is_beside_log or self.queue.pieces[0].command is None:
+        if self.queue.pieces[0].command is None:
             return 0
         piece = self.queue.pieces.popleft()
         self.unsealed.append(piece)
@@ -198,29 +194,12 @@ class PiecePipeline:
         self.travelling_bytes -= size_bytes
         self._freed_bytes += size_bytes
 
-    def next_step(self, blob_bytes: int | None) -> tuple[list[Proposal], int]:
-        """Return the proposals that put the next piece into the log, and its size. With an empty queue, they only seal.
-
-        ``blob_bytes`` is None unless the log seals pieces.
-        """
-        piece = self.queue.pieces.popleft() if self.queue.pieces else QueuedPiece(b"", is_last=True)
-        proposals = [Proposal((StagePiece(self.number, piece.data),))] if piece.data else []
-        freed_bytes = 0 if piece.command is None else len(piece.data)  # Without blobs, they are the store's concern.
-        if blob_bytes is not None:
-            self.unsealed_bytes += freed_bytes
-            freed_bytes = 0
-            if piece.is_last or self.unsealed_bytes >= blob_bytes:
-                freed_bytes, self.unsealed_bytes = self.unsealed_bytes, 0
-                proposals.append(Proposal((SealStaging(self.number, freed_bytes),)))
+    def log_piece(self) -> tuple[Proposal, int]:
+        """Return the proposal that puts the next piece, which is of small content, into the log, and its size."""
+        piece = self.queue.pieces.popleft()
         self.are_in_store = True
-        self.in_flight.append(Step(piece._replace(data=b""), freed_bytes))
-        return proposals, len(piece.data)
-
-    def complete_step(self) -> Step:
-        """Return the oldest step in flight, which has an outcome now."""
-        step = self.in_flight.popleft()
-        self._freed_bytes += step.freed_bytes
-        return step
+        self.in_flight.append(Step(piece._replace(data=b"")))
+        return Proposal((StagePiece(self.number, piece.data),)), len(piece.data)
 
     def discard(self) -> None:
         """Drop what is queued, and stop counting the rest. Steps in flight still get their outcomes."""

@@ -33,7 +33,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
-from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, BLOBS_SINCE
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller, guarded
@@ -78,17 +78,11 @@ class Stagings:
     numbers: count[int] = attrs.field(factory=lambda: count(1), init=False)
 
     def open(self, caller: Caller, *, is_transaction: bool = False, is_reusable: bool = False) -> Staging:
-        """Begin a staging. If it ``is_reusable``, several proposals can use it in turn, which needs `has_blobs`."""
-        is_beside_log = self.backend.store.cluster_version >= BLOBS_BESIDE_LOG_SINCE
-        pieces = PiecePipeline(next(self.numbers), self.memory, is_beside_log=is_beside_log)
+        """Begin a staging. If it ``is_reusable``, several proposals can use it in turn."""
+        pieces = PiecePipeline(next(self.numbers), self.memory)
         staging = Staging(self, caller, pieces, is_transaction, is_reusable)
         self.unfinished[staging] = None
         return staging
-
-    @property
-    def has_blobs(self) -> bool:
-        """Whether the cluster version has blobs, and the commands that came with them."""
-        return self.backend.store.cluster_version >= BLOBS_SINCE
 
     @property
     def share_bytes(self) -> int:
@@ -197,8 +191,8 @@ class Staging:
         commands = tuple(map(without_content, proposal.commands))
         self._proposal = attrs.evolve(proposal, commands=commands, author=self._caller.author)
         self._phase, self._since_us = _Phase.DRAINING, stagings.scheduler.now_us()
-        if proposal.needed_version > stagings.backend.store.cluster_version:
-            self._error = stagings.backend.upgrade_needed(proposal.needed_version)
+        if proposal.is_too_new_for(stagings.backend.store.cluster_version):
+            self._error = stagings.backend.upgrade_needed(SUPPORTED_VERSION)
         if self._error is not None:
             self.give_up(self._error)
         else:
@@ -243,8 +237,6 @@ class Staging:
         stagings, pieces = self._stagings, self._pieces
         if pieces.in_flight and stagings.pieces_in_flight >= PIECES_IN_FLIGHT_MAX:
             return False
-        if not pieces.is_beside_log:
-            return bool(pieces.queue.pieces) or pieces.unsealed_bytes >= stagings.share_bytes
         if not pieces.has_blob(self._blob_bytes):
             return bool(pieces.queue.pieces) and pieces.unsealed_bytes + pieces.travelling_bytes < stagings.share_bytes
         if stagings.travelling_bytes >= TRAVELLING_BYTES_MAX:
@@ -293,12 +285,11 @@ class Staging:
             return BUDGET_MIN
         if self._phase is _Phase.RECEIVING and not pieces.unsealed:
             self._since_us = stagings.scheduler.now_us()
-        if pieces.queue.pieces and (size_bytes := pieces.gather()):
+        if size_bytes := pieces.gather():
             return size_bytes // BLOB_BYTES_PER_COST
-        is_sealed = stagings.has_blobs and not pieces.is_beside_log
-        proposals, size_bytes = pieces.next_step(self._blob_bytes if is_sealed else None)
+        proposal, size_bytes = pieces.log_piece()
         stagings.pieces_in_flight += 1
-        self._submit(proposals, content_bytes=size_bytes)
+        self._submit([proposal], content_bytes=size_bytes)
         return max(size_bytes // REPLICATED_BYTES_PER_COST, BUDGET_MIN)
 
     def _propose(self, proposal: Proposal) -> None:
@@ -350,7 +341,6 @@ class Staging:
         step = self._complete_step()
         session = self._stagings.backend.session
         self._session = self._session or session
-        # Below cluster version 2, the store couldn't tell that pieces are missing.
         if not self._pieces.is_discarded and self._session != session:
             self.give_up(STAGING_LOST)
         if not self._pieces.is_discarded:
@@ -406,9 +396,7 @@ class Staging:
             return
         if is_denied(store, self._caller.author, command):
             self._end()
-        elif self._stagings.has_blobs and exceeds_quota(
-            store, command, piece.size, is_in_transaction=self._is_transaction, staging=own
-        ):
+        elif exceeds_quota(store, command, piece.size, is_in_transaction=self._is_transaction, staging=own):
             self._over_quota = RefuseOverQuota(command.name)
             self._end()
 
@@ -430,7 +418,7 @@ class Staging:
 
     def _complete_step(self) -> Step:
         self._stagings.pieces_in_flight -= 1
-        return self._pieces.complete_step()
+        return self._pieces.in_flight.popleft()
 
     def _take_proposal(self) -> Proposal | None:
         """Return the proposal that the client is waiting for, if any, now that it has an outcome."""

@@ -27,7 +27,6 @@ from fileserver.model.errors import DENIED, IMPORTING, Error, Gone, Invalid, Rea
 from fileserver.model.events import Event
 from fileserver.model.files import Name
 from fileserver.model.queries import Watch
-from fileserver.model.versions import SUBSCRIPTIONS_SINCE
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
@@ -108,8 +107,6 @@ class Watches:
         readable = self._access.rights(caller).readable(query.prefix)
         if not readable:
             return self._access.deny(caller, "watch", query.prefix)
-        if query.with_commits and store.cluster_version < SUBSCRIPTIONS_SINCE:
-            return self._backend.upgrade_needed(SUBSCRIPTIONS_SINCE)
         if not store.history.limit_bytes:
             return Invalid(Reason.NO_HISTORY)
         after = store.version if query.after is None else query.after
@@ -226,7 +223,7 @@ class Watches:
 
     def _end_of(self, version: int) -> int:
         transactions = self._store.history.transactions
-        assert transactions is not None, "the cluster version was checked"
+        assert transactions is not None, "only the replay of an old log records no transactions"
         return transactions.end_of(version)
 
     def _oldest(self, with_content: bool) -> int:

@@ -13,7 +13,7 @@ Theory of operation
         4        credentials
         8        clients, request numbers
         16       required versions, which make each write a cas
-        32       attributes, which make each write a put; not with 16, and not before `PUTS_SINCE`
+        32       attributes, which make each write a put; not with 16
 
     A column of numbers has 8 bytes for each. A column of strings has all their sizes (4 bytes for content, otherwise 1)
     and then all their bytes. The puts of a run have the same keys. Their attributes are the size of the keys and the
@@ -33,7 +33,7 @@ Theory of operation
     of these blobs (4 bytes), and their ids. Servers read the prefix before they save the entry, and ignore it
     afterwards.
 
-    Before `TYPED_BATCHES_SINCE`, batches have the format of :mod:`fileserver.store.formats.released.legacy`.
+    Batches that begin with the byte 1 have the format of :mod:`fileserver.store.formats.released.legacy`.
 
 Invariants
     Whatever `decode_batch` returns is safe to execute, and it accepts whatever `encode_batch` returns.
@@ -64,7 +64,6 @@ from fileserver.model.files import (
     attributes_bytes,
 )
 from fileserver.model.users import ANONYMOUS, Author
-from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, PUTS_SINCE, TYPED_BATCHES_SINCE
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
@@ -121,16 +120,12 @@ def encode_batch(
     Raises:
         ValueError: the log can't hold the value of a field, or the cluster version lacks a command.
     """
-    if cluster_version < TYPED_BATCHES_SINCE:
-        return legacy.encode_batch(proposals, cluster_version, compress=compress)
     buffers = [_PLAIN, _DATE_HEAD, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
     content_bytes = 0
     try:
         for command_type, group in groupby(proposals, run_type):
             if command_type is not None:
                 content_bytes += _encode_run([*group], buffers)
-            elif cluster_version < PUTS_SINCE:
-                content_bytes += _encode_proposals(group, buffers, cluster_version)
             else:
                 for keys, alike in groupby(group, put_keys):
                     if keys is None:
@@ -250,11 +245,11 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
         if mark == legacy.BATCH_MARK:
             batch += legacy.decode_batch(payload)
             return batch
-        if mark == WITH_BLOBS and cluster_version >= BLOBS_BESIDE_LOG_SINCE:
+        if mark == WITH_BLOBS:
             _read_blobs(read)
             mark = read(1)
-        if mark not in _MARKS or cluster_version < TYPED_BATCHES_SINCE:
-            raise ValueError(f"cluster version {cluster_version} has no batches that start with 0x{mark.hex()}")
+        if mark not in _MARKS:
+            raise ValueError(f"no batches start with 0x{mark.hex()}")
         if mark == _COMPRESSED:
             (size,) = _SIZE.unpack(read(_SIZE.size))
             read = BytesIO(decompress_block(read(), size)).read
@@ -268,7 +263,7 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
             if kind == _PROPOSALS:
                 batch += _decode_proposals(read(count), read, cluster_version)
             else:
-                batch.append(_decode_run(kind, count, read, cluster_version))
+                batch.append(_decode_run(kind, count, read))
     except struct.error as error:
         raise BadBatch(f"the batch is truncated: {error}") from error
     except (ValueError, TypeError, LookupError, OverflowError, cbor2.CBORDecodeError) as error:
@@ -276,7 +271,7 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
     return batch
 
 
-def _decode_run(kind: int, count: int, read: _Read, cluster_version: int) -> Writes:
+def _decode_run(kind: int, count: int, read: _Read) -> Writes:
     if kind not in _RUN_KINDS or not count:
         raise ValueError(f"a section is empty or has the unknown kind {kind}")
     if count == 1:  # Most batches of a server that isn't busy. It takes half the time without iterators.
@@ -306,8 +301,6 @@ def _decode_run(kind: int, count: int, read: _Read, cluster_version: int) -> Wri
     if kind & _CAS:
         writes.if_versions = numbers_column(count).unpack(read(8 * count))
     elif kind & _PUTS:
-        if cluster_version < PUTS_SINCE:
-            raise ValueError(f"cluster version {cluster_version} has no runs of puts")
         writes.attributes = _decode_attributes(count, read)
     return writes
 

@@ -34,7 +34,6 @@ from fileserver.model.files import (
     attributes_bytes,
     without_origin,
 )
-from fileserver.model.versions import VERSION_4
 
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
@@ -96,11 +95,11 @@ def check_proposal(proposal: Proposal, cluster_version: int) -> None:
     commands, once, author = proposal.commands, proposal.once, proposal.author
     for command in commands:
         declaration = DECLARATIONS[type(command)]
-        if declaration.since > cluster_version:
-            raise ValueError(f"{declaration.title} needs cluster version {declaration.since}, not {cluster_version}")
         for name, is_valid in _FIELDS[type(command)]:
-            if not is_valid(getattr(command, name)) and not _restores_origin(command, name, cluster_version):
+            if not is_valid(getattr(command, name)) and not _restores_origin(command, name):
                 raise ValueError(f"invalid {name} in {declaration.title}: {getattr(command, name)!r:.50}")
+    if proposal.is_too_new_for(cluster_version):
+        raise ValueError(f"a command needs a higher cluster version than {cluster_version}")
     if not proposal.is_transaction:
         if len(commands) != 1:
             raise ValueError(f"a proposal that isn't a transaction has {len(commands)} commands")
@@ -114,9 +113,9 @@ def check_proposal(proposal: Proposal, cluster_version: int) -> None:
         _check_staging(proposal, proposal.staged.number, proposal.staged.sizes)
 
 
-def _restores_origin(command: Command, field: str, cluster_version: int) -> bool:
+def _restores_origin(command: Command, field: str) -> bool:
     """Return whether a field has valid attributes with an origin, which only an import can set."""
-    if field != "attributes" or not isinstance(command, ImportFile | ImportVersion) or cluster_version < VERSION_4:
+    if field != "attributes" or not isinstance(command, ImportFile | ImportVersion):
         return False
     return are_attributes(command.attributes) and _are_new_attributes(without_origin(command.attributes))
 

@@ -39,15 +39,6 @@ async def test_a_restore_without_permission() -> None:
             await in_thread(lambda: restore(client, backup(b"DUMP 2 0\r\nEND\r\n"), Count()))
 
 
-async def test_a_cluster_without_dates_still_gets_the_files() -> None:
-    file = backup(b"DUMP 2 1\r\nFILE 1 1 0 a @7 {}\r\nx\r\nEND\r\n", has_details=True)
-    script = Script(b"OK 9\r\n", b"OK 1\r\n", b"OK\r\n")
-    async with scripted(script) as servers:
-        with Client(servers, timeout_seconds=10) as client:
-            assert (await in_thread(lambda: restore(client, file, Count()))).has_lost_dates
-    assert script.requests[1] == b"import-file a 1 1\r\nx\r\n"
-
-
 async def test_a_very_large_file_is_read_again_if_its_server_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fileserver.backup.dumps.COLLECTED_BYTES_MAX", 0)
     content, progress = b"y" * 200_000, Count()

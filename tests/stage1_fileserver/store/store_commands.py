@@ -40,9 +40,10 @@ from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.content.blob_table import BlobTable, Sealer
-from fileserver.store.formats.batches import Writes, decode_batch, encode_batch
+from fileserver.store.formats.batches import Writes, decode_batch
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
+from tests.support.old_batches import encode_batch
 
 SECOND_US = 1_000_000
 MAX_FILE_BYTES = 1 << 26

@@ -20,7 +20,6 @@ from fileserver.model.commands import (
     Extend,
     Flush,
     Proposal,
-    ReportDigest,
     RequestId,
     SetQuota,
     Staged,
@@ -131,17 +130,11 @@ def test_an_empty_batch_is_valid(version: int) -> None:
 
 
 def test_a_command_needs_its_cluster_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(ValueError, match="report digest needs cluster version 2, not 1"):
-        encode(propose(ReportDigest(b"name", 1, b"")), cluster_version=1)
-    monkeypatch.setitem(DECLARATIONS, Flush, DECLARATIONS[Flush]._replace(since=3))
-    payload = encode(propose(Flush()), cluster_version=3)
-    with pytest.raises(BadBatch, match="needs cluster version 3, not 2"):
-        decoded(payload, 2)
-
-
-def test_typed_batches_need_cluster_version_2() -> None:
-    with pytest.raises(BadBatch, match="cluster version 1"):
-        decoded(encode(write(b"n")), 1)
+    monkeypatch.setitem(DECLARATIONS, Flush, DECLARATIONS[Flush]._replace(since=4))
+    with pytest.raises(ValueError, match="higher cluster version than 3"):
+        encode(propose(Flush()), cluster_version=3)
+    with pytest.raises(BadBatch, match="higher cluster version than 3"):
+        decoded(encode(propose(Flush())), 3)
 
 
 @VERSIONS
@@ -206,14 +199,6 @@ def puts(keys: bytes, values: bytes) -> bytes:
     return section(32, 1, b"\2a/" + struct.pack("<3I", 0, len(keys), len(values)) + keys + values)
 
 
-def test_puts_have_columns_only_from_cluster_version_3_on() -> None:
-    put = put_of(Write(b"a/", b"", 0, (("k", "v"),)), None)
-    assert encode(put) == puts(b"k\xff", b"v\xff")
-    assert decoded(encode(put, cluster_version=2), 2) == decoded(encode(put)) == [put]
-    with pytest.raises(BadBatch, match="cluster version 2 has no runs of puts"):
-        decoded(encode(put), 2)
-
-
 def test_the_limit_for_attributes_is_that_of_each_put() -> None:
     fitting, too_large = (put_of(Write(b"a/b", b"", 0, (("k", "v" * size),)), None) for size in (8191, 8192))
     assert decoded(encode(fitting, fitting)) == [fitting, fitting]
@@ -257,8 +242,8 @@ def legacy(*rows: tuple[int, int, int, bytes]) -> bytes:
 @pytest.mark.parametrize(
     ("payload", "message"),
     [
-        (b"", "no batches that start"),
-        (cbor2.dumps([1, b"name", 0, 0, b""]), "no batches that start with 0x85"),
+        (b"", "no batches start"),
+        (cbor2.dumps([1, b"name", 0, 0, b""]), "no batches start with 0x85"),
         (section(48, 1, bytes(5)), "unknown kind 48"),
         (puts(b"a", b""), "invalid keys"),
         (puts(b"\xff", b"\xff"), "invalid keys"),

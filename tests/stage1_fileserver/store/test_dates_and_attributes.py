@@ -11,7 +11,7 @@ import pytest
 
 from fileserver.model.commands import ANY_VERSION, Extend, ImportFile, Increment, Prepend, Proposal, Write
 from fileserver.model.contents import PIECE_BYTES, pieces_of
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SHORT_NAME_BYTES_MAX
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import END, REPLACED, BadSnapshot
 from fileserver.store.tables.history.history import History
@@ -21,19 +21,14 @@ from tests.stage1_fileserver.store.store_commands import (
     cas,
     copy,
     delete,
-    delete_all,
-    encode,
     import_file,
     made_by,
     new_store,
-    once,
     propose,
-    quota,
     rename,
     replaced_in,
     restored,
     run,
-    together,
     touch,
     write,
 )
@@ -81,27 +76,6 @@ def test_an_import_keeps_dates_if_the_backup_has_them() -> None:
     store = new_store()
     run(store, begin_import(b"x", 2), propose(ImportFile(b"a", b"", 1, 0, (), 3)), import_file(b"b", 2), date_us=9)
     assert [store.lookup(name).modified_us for name in (b"a", b"b")] == [3, 9]
-
-
-@pytest.mark.parametrize(
-    ("proposal", "version"),
-    [
-        (write(b"n" * SHORT_NAME_BYTES_MAX, flags=1), 1),
-        (quota(b"n" * 255, 1), 1),
-        (write(b"n" * 256), 2),
-        (propose(Write(b"n", b"", 0, MODE)), 2),
-        (propose(ImportFile(b"n", b"", 1, 0, (), 3)), 2),
-        (together(write(b"n", flags=1)), 2),
-        (once(b"job", 1, write(b"n", flags=1)), 2),
-        (together(write(b"n"), delete_all(b"n")), 2),
-    ],
-)
-def test_a_proposal_knows_which_cluster_version_can_hold_it(proposal: Proposal, version: int) -> None:
-    assert proposal.needed_version == version
-    assert encode(proposal, cluster_version=version)
-    if version > 1:
-        with pytest.raises(ValueError, match=r"version|range"):
-            encode(proposal, cluster_version=1)
 
 
 def test_chunks_have_room_for_the_longest_names_and_the_most_attributes() -> None:

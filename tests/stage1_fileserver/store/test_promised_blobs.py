@@ -124,10 +124,6 @@ class TestPrefixOfBatches:
         with pytest.raises(BadBatch):
             new_store().apply(0, 1, BytesIO(batch))
 
-    def test_cluster_version_2_has_none(self) -> None:
-        with pytest.raises(BadBatch):
-            new_store(cluster_version=2).apply(0, 1, BytesIO(self.BATCH))
-
 
 def with_source(cluster_version: int = 3) -> Store:
     store = new_store(cluster_version=cluster_version)

@@ -28,6 +28,7 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 from tests.support.effort import examples
+from tests.support.old_batches import needed_version
 
 OPERATOR = Author(b"operator", BY_SERVER)
 ANNA = Author(b"anna", 1)
@@ -76,11 +77,11 @@ def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, h
     for others, writes, seconds in steps:
         for store in (fast, general):
             preparation = [by(OPERATOR, each) for each in [ADD_ANNA] * has_users + others]
-            preparation = [each for each in preparation if each.needed_version <= cluster_version]
+            preparation = [each for each in preparation if needed_version(each) <= cluster_version]
             run(store, *preparation, clock_us=store.clock_us + seconds * SECOND_US)
         proposals = []
         for proposal, request_id in writes:
-            if proposal.needed_version > cluster_version:
+            if needed_version(proposal) > cluster_version:
                 continue
             if request_id is not None:
                 client, step = request_id

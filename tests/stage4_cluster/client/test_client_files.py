@@ -7,12 +7,10 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 
 import pytest
-import trio
 
 from fileserver import testing
-from fileserver.client import BadRequestError, Client, NoSuchFileError, UnsupportedError, name_of
+from fileserver.client import BadRequestError, Client, NoSuchFileError, name_of
 from tests.stage4_cluster.client.test_locks import LONG, queue, taker, until
-from tests.support.client_kinds import KINDS, clients_of
 from tests.support.programs import invoke
 
 TYPE = {"content-type": "text/plain"}
@@ -135,47 +133,6 @@ def test_half_a_quota_is_not_rounded_to_none(client, top, limit):
     with pytest.raises(TypeError, match=f"{limit} must be a whole number"):
         client.users.set_quota(top, **{limit: 0.5})
     assert [getattr(each, limit) for each in client.users.quotas() if each.prefix == top.encode()] == [5]
-
-
-async def test_servers_of_the_previous_release(make_cluster, previous):
-    def rename_in_transaction(client):
-        with client.transaction() as changes:
-            changes.delete("a b")
-            changes.rename("a b", "c")
-
-    def use(client):
-        client.write("a b", "1")
-        client.update("a b", lambda content: content + b"2")
-        for request in (
-            partial(client.info, "a b"),
-            client.dir,
-            partial(client.rename, "a b", "1"),
-            partial(client.delete_all, "a"),
-            partial(client.write, "a b", "delete a%20b\r\n", attributes=TYPE),
-            partial(rename_in_transaction, client),
-        ):
-            with pytest.raises(UnsupportedError, match="upgrade"):
-                request()
-        assert client.read("a b").content == b"12"
-
-    def work():
-        for kind in KINDS:
-            with clients_of(kind) as make, make(server) as client:
-                use(client)
-        name = "x" * 250  # Too long for a queue there.
-        with Client(server) as client, ThreadPoolExecutor(3) as threads:
-            assert len({each.result(60) for each in [threads.submit(taker(client, name)) for _ in range(3)]}) == 3
-
-    cluster = make_cluster(1)
-    cluster.checkout = previous
-    await cluster.start()
-    server = f"127.0.0.1:{cluster.port(1)}"
-    await trio.to_thread.run_sync(work)
-    fs = partial(invoke, "fs", "--servers", server)
-    for command in ("list",), ("stat", "a b"), ("info", "a b"):
-        assert json.loads(fs(*command, "--json").stdout)["path"] == "a b"
-    assert fs("revert", "a b", "--version", "1").returncode == 0
-    assert (fs("ls").returncode, b"upgrade" in fs("ls").stderr) == (2, True)
 
 
 def test_fs_describes_a_cluster_as_json(tmp_path):

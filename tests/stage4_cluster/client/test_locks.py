@@ -226,7 +226,7 @@ def test_old_and_new_clients_exclude_each_other(cluster, client, plain, name, pr
         assert old.wait() == 0
 
 
-async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, previous):
+async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, release_0_4):
     def work():
         with Client(f"127.0.0.1:{cluster.port(1)}") as client, client.watch_leader("x") as leaders:
             with client.election("x", "anna") as term, lined_up(client, "x", [taker(client, "x")] * 3) as futures:
@@ -235,7 +235,7 @@ async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, p
             assert [each.version for each in islice(leaders, 9) if each] == versions
 
     cluster = make_cluster(1)
-    cluster.checkout = previous
+    cluster.checkout = release_0_4
     await cluster.start()
     await trio.to_thread.run_sync(work)
 

@@ -20,7 +20,6 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import AsyncClient, Client, GoneError, name_of
-from tests.support.clusters import MakeCluster
 from tests.support.processes import Process
 from tests.support.programs import awaited, invoke
 from tests.support.trees import contents, described, make_files, make_real_tree
@@ -206,15 +205,3 @@ def test_put_repairs_content_that_the_cluster_has_lost() -> None:
         assert fs("put", "in", "p/", "-v").stdout.startswith(b"put p/lost\n1 transferred")
         assert fs("get", "p/", "out").returncode == 0
     assert contents(Path("out")) == files
-
-
-async def test_the_previous_release_gets_the_content(make_cluster: MakeCluster, previous: Path) -> None:
-    cluster = make_cluster(1)
-    cluster.checkout = previous
-    await cluster.start()
-    make_files(Path("in"), {"a b": b"1", "d/e": b"2"})
-    command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", f"127.0.0.1:{cluster.port(1)}"]
-    assert b"aren't stored until" in (await anyio.run_process([*command, "put", "in", "p/"])).stderr
-    await anyio.run_process([*command, "get", "p/", "out"])
-    assert contents(Path("out")) == contents(Path("in"))
-    assert b"2 unchanged" in (await anyio.run_process([*command, "get", "p/", "out"])).stdout

@@ -442,17 +442,11 @@ async def test_a_released_cluster_moves_its_content_out(make_cluster: MakeCluste
     await cluster.start()
     await write_out_of_the_log(cluster, FILES)
     cluster.checkout = ROOT
-    files = FILES | {"mixed": noise(9, MIB)}
-    for server_id in cluster.ids:
-        await cluster.stop(server_id)
-        await cluster.start(server_id)
-        if server_id == 1:
-            async with connected(cluster.port(1)) as client:
-                await client.write("mixed", files["mixed"])
-            for each in cluster.ids:
-                await check_files(cluster, each, files)
-            assert fs(cluster, "verify")[0] == 0
-            assert not blobs_of(cluster, 1)
+    files = FILES | {"new": noise(9, MIB)}
+    cluster.kill(*cluster.ids)
+    await cluster.start()
+    async with connected(cluster.port(await cluster.leader())) as client:
+        await client.write("new", files["new"])
     await until_content(cluster, disk_bytes=FILES_BYTES + MIB)
 
     async def have_shrunk() -> bool:

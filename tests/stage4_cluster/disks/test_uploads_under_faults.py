@@ -67,11 +67,11 @@ async def has_version(cluster: Cluster, server: int, version: int) -> bool:
 
 
 @pytest.mark.slow
-async def test_an_upload_outlasts_the_upgrade_of_other_servers(make_cluster: MakeCluster, release_0_3: Path) -> None:
+async def test_an_upload_outlasts_the_upgrade_of_other_servers(make_cluster: MakeCluster, release_0_4: Path) -> None:
     cluster = make_cluster(3, **QUICK_ELECTIONS)
-    cluster.checkout = release_0_3
+    cluster.checkout = release_0_4
     await cluster.start()
-    await eventually("version 2 is in use", lambda: has_version(cluster, 1, 2))
+    await eventually("version 3 is in use", lambda: has_version(cluster, 1, 3))
     cluster.checkout = ROOT
     await cluster.stop(1)
     await cluster.start(1)
@@ -83,7 +83,7 @@ async def test_an_upload_outlasts_the_upgrade_of_other_servers(make_cluster: Mak
             request = request[5 * MIB :]
             await cluster.stop(server)
             await cluster.start(server)
-        await eventually("the version rises", lambda: has_version(cluster, 1, 3))
+        await eventually("the version rises", lambda: has_version(cluster, 1, 4))
         assert await client.ask(request) == b"OK 1\r\n"
         await client.write("after", content[::-1])
     cluster.kill(*cluster.ids)

@@ -19,7 +19,6 @@ from tests.support.clusters import (
     noise,
     program_command,
     program_environment,
-    run_program,
 )
 from tests.support.line_client import connected
 
@@ -156,10 +155,8 @@ async def test_dates_and_attributes_are_kept_where_the_release_has_them(
     assert large.attributes == {**attributes, "mtime": f"{files[1].modified.timestamp():.6f}"}
     assert small.attributes == {"mtime": "5"}
 
-    refused = run_program("fs", "--servers", address(old), "restore", tmp_path / "new")
-    assert (refused.returncode, "need cluster version 2" in str(refused.stderr)) == (2, True)
-    copied = run_program("fs", "--servers", address(source), "copy", "--to", address(old), "a/")
-    assert (copied.returncode, "the attributes of 2 files" in str(copied.stderr)) == (0, True)
+    for name in "ab":
+        await fs(old, "write", name, "x")
     await fs(old, "backup", tmp_path / "old")
     for name, text in (("old", b"2 files in a good backup"), ("new", b"made by a newer version")):
         command = program_command("fs", "restore", "--check", tmp_path / name)

@@ -116,6 +116,7 @@ from tests.stage1_fileserver.store.store_commands import (
 from tests.stage5_evidence.fuzzing.containers import join_parts, split_parts
 from tests.stage5_evidence.fuzzing.peer_targets import CBOR_TOKENS
 from tests.stage5_evidence.fuzzing.target import Target, with_constants
+from tests.support.old_batches import needed_version
 
 _ANNA: Final = Author(b"anna", 1)
 _KEEP: Final = propose(SetRule(b"", 1))
@@ -210,7 +211,7 @@ def run_commands(data: bytes) -> Hashable:
 
 
 def _needed_version(batch: tuple[Proposal, ...]) -> int:
-    return max((each.needed_version for each in batch), default=1)
+    return max(map(needed_version, batch), default=1)
 
 
 def _encodings() -> list[bytes]:

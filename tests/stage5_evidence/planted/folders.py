@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import patch
 
 from fileserver.lab.simulation.checks.model import batch_in
-from fileserver.model.commands import Proposal, Rename, RenameAll, Result
+from fileserver.model.commands import Rename, RenameAll, Result
 from fileserver.model.files import File
 from fileserver.model.users import ALL_RIGHTS
 from fileserver.store.commands import changes, executor, handlers
@@ -114,13 +114,3 @@ class ReplacedContentLost(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Keep only what the history has anyway."""
         return patch.object(History, "add_replaced", lambda *_: None)
-
-
-class RenameBeforeTheUpgrade(BuggyServer):
-    """During a rolling upgrade, changes that the old release can't make aren't refused properly."""
-
-    conditions = f"{_FOLDERS} old-servers=1.0"
-
-    def patched(self) -> AbstractContextManager[object]:
-        """Take every proposal for one of the first cluster version."""
-        return patch.object(Proposal, "needed_version", 1)

@@ -111,16 +111,6 @@ class UploadProposedWithoutAPiece(BuggyServer):
         return patch.object(staging.Staging, "failed", go_on)
 
 
-class NewBatchesBeforeTheUpgrade(BuggyServer):
-    """During a rolling upgrade, servers that still run the old release stop at the first write through a new one."""
-
-    conditions = "faults=none old-servers=0.5"
-
-    def patched(self) -> AbstractContextManager[object]:
-        """Write and accept the new form of batches in every cluster version."""
-        return patch.object(batches, "TYPED_BATCHES_SINCE", 1)
-
-
 class CredentialLostInTheLog(BuggyServer):
     """A user who has signed in is denied files that belong to that user."""
 

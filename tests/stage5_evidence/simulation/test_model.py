@@ -7,7 +7,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fileserver.lab.simulation.checks.model import FilesModel
-from fileserver.lab.simulation.checks.requests import needs_upgrade
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
 from fileserver.model.files import File, with_flags
@@ -75,10 +74,11 @@ STEPS = st.lists(BATCHES | st.builds(Step, st.integers(1, 2), st.integers(0, SEC
 
 
 @settings(max_examples=300)
-@given(STEPS, st.booleans(), st.sampled_from([1, 2]))
+@given(STEPS, st.booleans(), st.sampled_from([3, 4]))
 def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bool, cluster_version: int) -> None:
     model, store = FilesModel(), Store()
     store.upgrade(cluster_version)
+    model.cluster_version = cluster_version
     clock_us = 10 * SECOND_US
     for index, step in enumerate(steps, 1):
         clock_us += step.ahead_us
@@ -89,8 +89,7 @@ def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bo
             model.advance(index, clock_us)
             store.advance(clock_us)
         else:
-            allowed = [each for each in step.commands if cluster_version > 1 or not needs_upgrade(each.commands)]
-            payload = encode(*allowed, cluster_version=cluster_version, date_us=index)
+            payload = encode(*step.commands, cluster_version=cluster_version, date_us=index)
             results = store.apply(clock_us, step.session, BytesIO(payload))
             expected = [each.version if isinstance(each, File) else each for each in results]
             assert [each.outcome for each in model.apply(index, clock_us, step.session, payload)] == expected

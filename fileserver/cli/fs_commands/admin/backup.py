@@ -31,11 +31,10 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import FIRST_RELEASES, REAL_FILES_SINCE, VERSION_4
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 from raftnode.network.tls.files import TlsFiles
 
-_UPGRADE: Final = "start all servers of the cluster, with release {} or later"
+_UPGRADE: Final = "start all servers of the cluster, with release 0.5.0 or later"
 _DASH: Final = "-"
 _STANDARD_OUTPUT: Final = (_DASH, "/dev/stdout", "/dev/fd/1")
 _SHOWN_FILES: Final = 1000
@@ -213,8 +212,8 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
             restored = check_backup(source) if check else load(client, source, bar)
     except BadBackup as error:
         fail(f"{name} can't be restored: {error}")
-    except ClusterTooOld as error:
-        fail(f"{name} has {error}: {_UPGRADE.format(FIRST_RELEASES[error.cluster_version])}")
+    except ClusterTooOld:
+        fail(f"{name} has rules, which need cluster version 4: {_UPGRADE}")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
@@ -245,10 +244,9 @@ def _report(restored: Backup, done: str, *, as_json: bool) -> None:
     note += "" if restored.settings.users else "; the backup has no users"
     note += f"; it lacks {_count(len(restored.lost), 'lost file')}" if restored.lost else ""
     print(f"{what} {done}, as they were at version {restored.version}{note}")
-    if restored.has_lost_dates or restored.has_lost_origins:
-        what, needed = ("dates", REAL_FILES_SINCE) if restored.has_lost_dates else ("identities", VERSION_4)
-        advice = f"next time, {_UPGRADE.format(FIRST_RELEASES[needed])}"
-        print(f"their {what} weren't restored, which needs cluster version {needed}: {advice}", file=sys.stderr)
+    if restored.has_lost_origins:
+        what = "their identities weren't restored, which needs cluster version 4"
+        print(f"{what}: next time, {_UPGRADE}", file=sys.stderr)
 
 
 def _counted(settings: ClusterSettings) -> str:
@@ -322,9 +320,6 @@ def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_c
     expired_count = bar.expected - copied.files - len(copied.lost)
     expired = f"; {expired_count:,} expired in the meantime" if expired_count > 0 else ""
     print(f"{_count(copied.files, 'file')} copied{expired}")
-    if copied.without_attributes:
-        what = f"the attributes of {_count(copied.without_attributes, 'file')} weren't copied"
-        print(f"{what}: start all servers of the other cluster with 0.3.0 or later, and copy again", file=sys.stderr)
     if copied.has_left_rules:
         warn("rules, kept versions and the settings of buckets weren't copied: only backup and restore move these")
     _fail_if_lost(copied.lost, "copied")

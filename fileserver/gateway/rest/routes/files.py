@@ -20,13 +20,12 @@ from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in
 from fileserver.gateway.rest.responses import add_type, file_response, headers_of
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
-from fileserver.model.answers import Details, Excerpt, Status
+from fileserver.model.answers import Details, Excerpt
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import VERSION_MAX, Attributes
 from fileserver.model.keeping.kept import At
-from fileserver.model.queries import GetStatus, Info, ReadRange
-from fileserver.model.versions import REAL_FILES_SINCE
+from fileserver.model.queries import Info, ReadRange
 
 _PDF: Final = "application/pdf"
 
@@ -117,20 +116,6 @@ async def _read_conditionally(request: Request, upstream: Upstream, name: bytes,
     return response
 
 
-class ClusterVersion:
-    """The cluster version. It never falls, so the server is asked only until it is high enough."""
-
-    def __init__(self) -> None:
-        self._known = 1
-
-    async def has_reached(self, version: int, upstream: Upstream) -> bool:
-        """Return whether requests that need this version can be executed."""
-        if self._known < version:
-            current = (await upstream.ask(GetStatus(), Status)).values.get("cluster_version")
-            self._known = max(self._known, current if isinstance(current, int) else 1)
-        return self._known >= version
-
-
 @attrs.frozen(slots=True)
 class Before:
     """A file before it is changed."""
@@ -158,7 +143,7 @@ def _changed(reply: Reply, *, existed: bool) -> Response:
     return Response(HTTPStatus.OK if existed else HTTPStatus.CREATED, {"ETag": f'"{expect(int, reply)}"'})
 
 
-async def write(request: Request, upstream: Upstream, size_max: int, cluster: ClusterVersion) -> Response:
+async def write(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in")
     seconds = expires_in(request, given) or 0
@@ -167,8 +152,6 @@ async def write(request: Request, upstream: Upstream, size_max: int, cluster: Cl
     kept_attributes.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
     before = await look(request, upstream, name)
     attributes = kept_attributes.after_replacing(name, before.attributes, attributes, request.headers)
-    if attributes and not await cluster.has_reached(REAL_FILES_SINCE, upstream):
-        attributes = ()  # During a rolling upgrade, the file is stored as the last release would store it.
     body = await bodies.receive(request, size_max)
     exists = before.version is not None
     if before.required is not None:

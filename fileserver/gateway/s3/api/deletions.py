@@ -292,9 +292,6 @@ async def _commit(call: S3Call, commands: Sequence[_Step]) -> int:
             except NoSuchFileError as error:
                 if error.name.encode() != marker:
                     raise
-            except BadRequestError as error:
-                if _is_forbidden(error):  # Otherwise this is cluster version 1, which can't check prefixes.
-                    raise
             with suppress(*_NO_MARKER):
                 return expect(int, await call.commit(*commands, CheckPrefix(marker, has_files=False), create)) - 1
     return expect(int, await call.commit(*commands))

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final
 
-from fileserver.client.errors import BadRequestError, ClientError, GoneError, NoSuchFileError
-from fileserver.client.session import Reply, expect
+from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, tags, xml
 from fileserver.gateway.s3.api import metadata, versions
@@ -21,13 +20,11 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.responses import http_date
 from fileserver.model.commands import Check, CheckTags, Command, Copy, CopyVersion, Write
-from fileserver.model.errors import Reason
 from fileserver.model.files import (
     ETAG_ATTRIBUTE,
     MICROSECONDS,
     Attributes,
     File,
-    Name,
     tags_checksum,
     with_flags,
     with_tags,
@@ -110,7 +107,9 @@ async def copy_object(call: S3Call) -> Response:
         if keeps_all or new_tags is not None:
             reply = await call.commit(*checks, *commands)
         else:
-            reply = await _commit_unless_retagged(call, source.name, file, (*checks, *commands))
+            # The attributes repeat the tags of the source, which can change although its version doesn't.
+            same_tags = CheckTags(source.name, file.version, tags_checksum(file.attributes))
+            reply = await call.commit(same_tags, *checks, *commands)
         made = file._replace(version=expect(int, reply), attributes=attributes, modified_us=time.time_ns() // 1000)
         return made, source_headers
 
@@ -126,16 +125,6 @@ async def copy_object(call: S3Call) -> Response:
     )
     response.headers |= source_headers | await versions.written_headers(call, result.version)
     return response
-
-
-async def _commit_unless_retagged(call: S3Call, source: Name, file: File, commands: Sequence[Command]) -> Reply:
-    """Commit a copy whose attributes repeat the tags of its source, which can change although the version doesn't."""
-    try:
-        return await call.commit(CheckTags(source, file.version, tags_checksum(file.attributes)), *commands)
-    except BadRequestError as error:
-        if error.reason not in (Reason.NEEDS_UPGRADE, Reason.UPGRADING):
-            raise
-    return await call.commit(*commands)  # Such a cluster can't change tags either.
 
 
 async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> tuple[bytes, tuple[str, str] | None]:

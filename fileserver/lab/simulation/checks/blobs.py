@@ -51,7 +51,7 @@ def _is_charged_later(row: Row, store: Store) -> bool:
 
 def check_quotas(server_id: int, store: Store) -> None:
     """Check that quotas count at least the blobs of files, kept versions and uploads, and as much as a recount does."""
-    for quota in store.quotas if store.cluster_version >= 3 else ():
+    for quota in store.quotas:
         files = filter(None, map(store.lookup, store.table.names_with(quota.prefix)))
         ropes = [pieces_of(file.content) for file in files]
         rows = [row for row in store.kept.index.rows_with(quota.prefix, KEPT) if not _is_charged_later(row, store)]

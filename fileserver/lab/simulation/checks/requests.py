@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from typing import TypeAlias
 
 import attrs
@@ -11,8 +10,6 @@ import attrs
 from fileserver.model.commands import (
     AbortUpload,
     BeginUpload,
-    CheckIdentity,
-    CheckPrefix,
     Command,
     CompleteUpload,
     Copy,
@@ -21,7 +18,6 @@ from fileserver.model.commands import (
     DeleteAll,
     DeleteVersion,
     MarkDeleted,
-    Patch,
     Purge,
     PutPart,
     Rename,
@@ -29,13 +25,10 @@ from fileserver.model.commands import (
     RequestId,
     Revert,
     RevertAll,
-    SetAttributes,
     SetLifecycle,
     SetRule,
     TransactionCommand,
-    Truncate,
     content_in,
-    name_in,
 )
 from fileserver.model.contents import loaded_pieces
 from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes
@@ -117,16 +110,6 @@ def unescaped(name: bytes) -> bytes:
 def attributes_in(command: Command) -> Attributes:
     """Return the attributes that a command sets, without memcached's flags."""
     return tuple(pair for pair in getattr(command, "attributes", ()) if pair[0] != FLAGS_ATTRIBUTE)
-
-
-def needs_upgrade(commands: Iterable[Command]) -> bool:
-    """Return whether cluster version 1 must refuse these changes."""
-    return any(
-        isinstance(each, FolderCommand | KeptCommand | CheckPrefix | CheckIdentity | SetAttributes | Patch | Truncate)
-        or attributes_in(each)
-        or len(name_in(each)) > 250
-        for each in commands
-    )
 
 
 def in_one_piece(command: Command) -> Command:

@@ -56,8 +56,9 @@ def _check_files(new: Store, files: dict[bytes, FileState]) -> None:
         file = new.lookup(name)
         assert file is not None, "the names are equal"
         found = file.version, file.modified_us, file.attributes, bytes_of(file.content)
-        date_us = state.modified_us or file.modified_us  # Cluster version 1 has no dates.
-        _demand(name, found, (state.version, date_us, state.stored_attributes, state.content))
+        _demand(
+            name, found, (state.version, state.modified_us or file.modified_us, state.stored_attributes, state.content)
+        )
         if state.made_by:
             _demand(f"the identity {state.made_by}", new.table.name_of(state.made_by), name)
 

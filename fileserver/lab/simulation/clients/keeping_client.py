@@ -15,7 +15,7 @@ from fileserver.lab.simulation.checks.requests import Violation, unescaped
 from fileserver.lab.simulation.clients.line_client import described, gives_reason
 from fileserver.lab.simulation.clients.request_source import FOLDERS
 from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient
-from fileserver.lab.simulation.clients.uploading_client import awaits_upgrade, tells
+from fileserver.lab.simulation.clients.uploading_client import tells
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR
 from fileserver.model.commands import RequestId
 from fileserver.model.errors import Reason
@@ -58,7 +58,7 @@ class KeepingClient(ScriptedClient):
         kind = rng.choices([*WEIGHTS], [*WEIGHTS.values()])[0] if self._model.kept.rules else "keep"
         if kind == "read":
             yield from self._query(b"read %b @%d" % (name, at), partial(_is_file, self._model, name, at))
-        elif kind == "past" and at % 2 and self._model.cluster_version >= 4:
+        elif kind == "past" and at % 2:
             request = b"past ~%d 100000 0 %b %b" % (at, prefix, prefix)
             yield from self._query(request, partial(_is_known_part, self._model, prefix, at))
         elif kind == "past":
@@ -132,9 +132,7 @@ class KeepingClient(ScriptedClient):
             return
         applied = environment.consistency.scripted_changes.get(once)
         if applied is None:
-            if not awaits_upgrade(reply):
-                raise Violation(f"{reply.line!r} for {requests}, which isn't in the log")
-            return
+            raise Violation(f"{reply.line!r} for {requests}, which isn't in the log")
         if not tells(reply, applied.result):
             raise Violation(f"{reply.line!r} for {requests}, but the log has {applied}")
         environment.events[requests[-1].split()[0].decode()] += isinstance(applied.result, int)

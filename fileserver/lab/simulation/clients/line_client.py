@@ -16,7 +16,7 @@ from random import Random
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import Listed
 from fileserver.lab.simulation.checks.model import PATH_TOO_LONG
-from fileserver.lab.simulation.checks.requests import Request, Violation, needs_upgrade, unescaped
+from fileserver.lab.simulation.checks.requests import Request, Violation, unescaped
 from fileserver.lab.simulation.clients.connected_client import ConnectedClient
 from fileserver.lab.simulation.clients.line_protocol import encode, is_put, queued_requests
 from fileserver.lab.simulation.clients.request_source import RequestSource
@@ -150,10 +150,7 @@ class SimulatedClient(ConnectedClient):
         self._environment.note("told", self._number, reply.line)
         if gives_reason(reply, Reason.CLIENT_UNKNOWN):
             self._source.begin_again(request)
-        if request.once is not None and _awaits_upgrade(request, reply):
-            self._source.abandon(request)  # A server that was further ahead may have accepted an earlier copy.
-            self._environment.never_answered(request)
-        elif request.once is not None and (
+        if request.once is not None and (
             reply.word in (b"ERR_BUSY", b"ERR_INTERNAL") or _is_over_limit(self._environment, request, reply)
         ):
             self._unsettled.append(request)
@@ -200,7 +197,7 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
     if _is_too_large(request, reply) and not is_over_limit:
         return
     is_not_applied = word == b"ERR_BUSY" or (word == b"ERR_INTERNAL" and fields[:2] == [b"not", b"applied:"])
-    if is_not_applied or is_over_limit or _awaits_upgrade(request, reply):
+    if is_not_applied or is_over_limit:
         consistency.refused(request)
     elif word == b"ERR_INTERNAL" and fields[:2] == [b"outcome", b"unknown:"]:
         environment.unknown += 1
@@ -241,17 +238,9 @@ def _refusal_by_the_store(reply: Reply) -> Invalid | None:
     return next((error for error in errors if gives_reason(reply, error.reason)), None)
 
 
-def _awaits_upgrade(request: Request, reply: Reply) -> bool:
-    """Return whether a change was rightly refused by a server at cluster version 1."""
-    is_told = reply.word == b"ERR_CMD_ERR" and any(
-        gives_reason(reply, it) for it in (Reason.UPGRADING, Reason.NEEDS_UPGRADE)
-    )
-    return is_told and needs_upgrade(request.commands)
-
-
 def _is_too_large(request: Request, reply: Reply) -> bool:
     is_refused = reply.word == b"ERR_CMD_ERR" and bool(request.commands)
-    return is_refused and not (_refusal_by_the_store(reply) or _awaits_upgrade(request, reply))
+    return is_refused and not _refusal_by_the_store(reply)
 
 
 def _is_over_limit(environment: Environment, request: Request, reply: Reply) -> bool:

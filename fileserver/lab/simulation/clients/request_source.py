@@ -81,12 +81,6 @@ class RequestSource:
         place = next(place for place, last in self._identities.items() if last.client == request.once.client)
         self._identities[place] = request.once = RequestId(_successor(request.once.client), 1)
 
-    def abandon(self, request: Request) -> None:
-        """Take another name for later changes, as the number of this request may or may not be used up."""
-        for place, last in self._identities.items():
-            if last == request.once:
-                self._identities[place] = RequestId(_successor(last.client), 0)
-
     def next_requests(self) -> list[Request]:
         """Return one request, or several that are sent in a row."""
         rng, load = self._rng, self._environment.load
@@ -204,7 +198,7 @@ class RequestSource:
         return b"file-%d" % self._rng.randrange(self._environment.load.files)
 
     def request(self, kind: type, name: bytes) -> Request:
-        """Draw the rest of a request of one of the `KINDS`, which every cluster version has."""
+        """Draw the rest of a request of one of the `KINDS`."""
         return self._made(self._operation(kind, name, is_plain=True))
 
     def _operation(self, kind: type, name: bytes, *, is_plain: bool = False) -> Operation:

@@ -62,7 +62,7 @@ class UploadingClient(ScriptedClient):
         applied = environment.consistency.scripted_changes.get(once)
         if applied is None:
             is_too_large = len(content) > min(environment.consistency.max_file_bytes)
-            if not (awaits_upgrade(reply) or (is_too_large and reply.word == b"ERR_CMD_ERR")):
+            if not (is_too_large and reply.word == b"ERR_CMD_ERR"):
                 raise Violation(f"{reply.line!r} for {request[:80]!r}, which isn't in the log")
             self._disconnect()  # A refused content may close the connection.
             return
@@ -84,11 +84,6 @@ class UploadingClient(ScriptedClient):
                 consistency.saw_index(index)
                 return
         raise Violation(f"not true at any index since {known_index}: the upload {key} has the parts {shown}")
-
-
-def awaits_upgrade(reply: Reply) -> bool:
-    """Return whether a reply says that the cluster version is too low."""
-    return gives_reason(reply, Reason.UPGRADING) or gives_reason(reply, Reason.NEEDS_UPGRADE)
 
 
 def tells(reply: Reply, result: object) -> bool:

@@ -18,7 +18,7 @@ import attrs
 
 from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.model import batch_in
-from fileserver.lab.simulation.checks.requests import Violation, in_one_piece, needs_upgrade
+from fileserver.lab.simulation.checks.requests import Violation, in_one_piece
 from fileserver.lab.simulation.cluster.blob_files import BlobFiles, WatchedBlobs
 from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
@@ -28,10 +28,9 @@ from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.model.commands import Proposal, Result
-from fileserver.model.errors import Error, Invalid
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.machine import EARLIER, SUPPORTED, StoreMachine
+from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.blobs.blob_store import BlobStore
@@ -122,10 +121,6 @@ class WatchedChanges(PendingChanges):
         proposals, _ = batch_in(submission.payload)
         if [*map(_meaning, proposals)] != [*map(_meaning, batch.proposals)]:
             raise Violation(f"{batch.proposals} is read back as {proposals}")
-        if self._store.cluster_version == FIRST_VERSION.number and any(
-            needs_upgrade(each.commands) for each in proposals
-        ):
-            raise Violation(f"cluster version 1 doesn't refuse {proposals}")
         return submission
 
     def _encode(self, batch: ChangeBatch) -> bytes:
@@ -145,20 +140,6 @@ def _meaning(proposal: Proposal) -> tuple[object, ...]:
     commands = [*map(in_one_piece, proposal.commands)]
     staged = proposal.staged and (proposal.staged.number, proposal.is_transaction and proposal.staged.sizes)
     return commands, proposal.once, proposal.is_transaction, proposal.author or ANONYMOUS, staged
-
-
-class WatchedBackend(ClusterBackend):
-    """Checks refusals for the cluster version. Clients can't, since they don't know when the server has started."""
-
-    version_at_start = FIRST_VERSION.number
-    """The highest cluster version that another server had applied when this one started."""
-
-    def upgrade_needed(self, cluster_version: int) -> Error:
-        """See Backend."""
-        error = super().upgrade_needed(cluster_version)
-        if isinstance(error, Invalid) and cluster_version <= self.version_at_start:
-            raise Violation(f"the cluster has had version {self.version_at_start} since before the refusal {error}")
-        return error
 
 
 class WatchedNode(Node):
@@ -203,8 +184,6 @@ class WatchedMachine:
         start = payload.tell()
         batch = payload.read()
         payload.seek(start)
-        if self._store.cluster_version == FIRST_VERSION.number and batch[:1] not in (b"", b"\1"):
-            raise Violation("servers of cluster version 1 can't read a batch, and that version is still in use")
         results: Sequence[Result] = self._machine.apply(clock_us, session, payload)
         server = self._server
         index = server.node.replica.applied_index + 1
@@ -246,9 +225,6 @@ class WatchedMachine:
     def _check_state(self, index: int) -> None:
         """Compare the whole state, but not after every entry: reading it completes what the store had put off."""
         server = self._server
-        if self._store.cluster_version == FIRST_VERSION.number:
-            past = self._consistency.past
-            past.last_old_version = max(past.last_old_version, self._store.version)
         self._consistency.past.applied(index, self._store.history)
         if any(staged.session not in server.node.replica.sessions for staged in self._store.stagings.staged()):
             raise Violation(f"server {server.server_id} keeps an upload of a session that has ended")
@@ -272,7 +248,7 @@ class SimulatedServer:
     store: Store
     machine: Machine
     blobs: BlobStore
-    backend: WatchedBackend
+    backend: ClusterBackend
     service: Service
     runtime: SimulatedRuntime
     has_known_leader: bool
@@ -318,9 +294,7 @@ class SimulatedServer:
         self.options: RunOptions = environment.options
         """Its own settings, which it reads when it starts."""
         is_old = Random(f"release {environment.seed} {server_id}").random() < environment.options.old_servers
-        # All old servers of a run have the same release.
-        old_release = Random(f"old release {environment.seed}").choice((FIRST_VERSION, *EARLIER))
-        self.release = old_release if is_old else SUPPORTED
+        self.release = PREVIOUS if is_old else SUPPORTED
         """The highest cluster version that it supports when it next starts."""
         self._required_version = FIRST_VERSION
         self.checkpoint_to_damage: bytes | None = None
@@ -623,7 +597,7 @@ class SimulatedServer:
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
                         supported_version=self.release,
-                        earlier_versions=EARLIER,
+                        oldest_version=PREVIOUS,
                     ),
                     self.storage,
                     recovered,
@@ -644,7 +618,7 @@ class SimulatedServer:
         self.blob_files.check_entries(recovered.runs)
         self.node.check_saving = self.blob_files.check_entries
         self.blobs = WatchedBlobs(self, self._log)
-        self.backend = WatchedBackend(
+        self.backend = ClusterBackend(
             config_of(self.options),
             self.node,
             self.store,
@@ -653,8 +627,6 @@ class SimulatedServer:
             self._wall_clock(),
             partial(WatchedChanges, self.environment.wall_clocks),
         )
-        versions = (other.store.cluster_version for other in self.others_up() if other.cluster is self.cluster)
-        self.backend.version_at_start = max(versions, default=FIRST_VERSION.number)
         self._updated.clear()
         self._clients.clear()
         self._busy_ticks = 0

@@ -22,7 +22,6 @@ from fileserver.lab.simulation.clients.connected_client import LATENCY_US
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.simulated_time import Action
 from fileserver.lab.simulation.environment import Environment
-from raftnode.versions import FIRST_VERSION
 
 T = TypeVar("T")
 STALLS: Final = (0.0, 0.003, 0.02)
@@ -56,8 +55,6 @@ class SimulatedDriver:
         """How long the events of watches are on their way, so that other replies overtake them."""
         self.server_id = min(servers)
         """The server to which it has connected last."""
-        self.has_met_first_version = False
-        """Whether it has connected to a server that still used cluster version 1."""
         self._servers: Final = {environment.config.server(each).client: servers[each] for each in servers}
         self.addresses: Final = self.rng.sample([*self._servers], len(servers))
         self._rate: Final = self.rng.choice(CLOCK_RATES)
@@ -159,7 +156,6 @@ class SimulatedDriver:
         if not server.up:
             raise NoConnectionError("Connection refused")
         self.server_id = server.server_id
-        self.has_met_first_version |= server.store.cluster_version == FIRST_VERSION.number
         return _Channel(self, server)
 
 

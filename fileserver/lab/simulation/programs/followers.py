@@ -102,10 +102,7 @@ class WatchingProgram(_Follower):
         what, name, written, client, left = timeline.step()
         if change != Change(change.version, what.name.lower(), name, written, left.seconds_left, client.decode()):
             raise Violation(f"{self.name} sees {change}, which was {what.name} of {name!r} by {client!r}")
-        may_merge = (
-            self._driver.has_met_first_version or change.version <= self._environment.consistency.past.last_old_version
-        )
-        if change.ends_transaction != timeline.is_between_transactions and (change.ends_transaction or not may_merge):
+        if change.ends_transaction != timeline.is_between_transactions:
             raise Violation(f"{self.name} is wrongly told whether version {change.version} ends a transaction")
 
 

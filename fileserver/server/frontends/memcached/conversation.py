@@ -80,8 +80,6 @@ class MemcachedConversation(Conversation[Call]):
     def _sink_for(self, call: Call, size: int) -> Sink | None:
         assert isinstance(call, Change), "only storage commands have values"
         (proposal,) = call.proposals
-        if call.has_steps and not self._service.stagings.has_blobs:
-            return None
         if not isinstance(proposal.commands[0], FileCommand):  # The value has expired already.
             if not call.has_steps:
                 return discard

@@ -1,4 +1,4 @@
-"""Everything that is specific to the formats of releases 0.1 and 0.2.0.
+"""Readers for the formats of releases 0.1 and 0.2.0.
 
 Theory of operation
     Batches of cluster version 1 consist of rows with five slots, and are encoded by column::
@@ -22,8 +22,7 @@ Theory of operation
     ``TOGETHER``          number of commands                 that of all commands
     ============  ======  ==================  =============  =====================
 
-    `_LAYOUTS` has the slots of the commands. These batches are written until the cluster version rises, and can always
-    be read.
+    `_LAYOUTS` has the slots of the commands.
 """
 
 from __future__ import annotations
@@ -35,13 +34,13 @@ from itertools import islice
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model import commands as c
-from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Staged, content_in
-from fileserver.model.contents import PIECE_BYTES, as_content, bytes_of, loaded_pieces, size_of
-from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
+from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Staged
+from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.files import FLAGS_MAX, with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.store.formats.columns import numbers_column, sizes_column
-from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
+from fileserver.store.formats.compression import decompress_block
 from fileserver.store.formats.fields import check_proposal
 from fileserver.store.formats.writes import Writes
 from fileserver.store.tables.history.history import WRITES_MAX, History
@@ -91,78 +90,7 @@ _LAYOUTS: Final[Mapping[type, _Layout]] = {
 _COMMANDS: Final = {layout.operation: cls for cls, layout in _LAYOUTS.items()}
 
 
-# Writing batches
-
-
-def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compress: bool) -> bytes:
-    """Encode a batch. Raises ValueError if servers of version 1 couldn't execute it."""
-    rows: list[_Row] = []
-    for proposal in proposals:
-        check_proposal(proposal, cluster_version)
-        rows += _rows_of(proposal)
-    operations = bytes([row[0] | _STAGED if isinstance(row[4], int) else row[0] for row in rows])
-    names, arguments, exptimes = [row[1] for row in rows], [row[2] for row in rows], [row[3] for row in rows]
-    contents = [_NUMBER.pack(row[4]) if isinstance(row[4], int) else row[4] for row in rows]
-    if max(exptimes, default=0) > MAX_EXPTIME_SECONDS:
-        raise ValueError(f"cluster version 1 has no limits or flags over {MAX_EXPTIME_SECONDS}")
-    count, flags = len(rows), 0
-    buffers = [operations, bytes(map(len, names)), sizes_column(count).pack(*map(len, contents))]
-    for flag, numbers in ((_ARGUMENTS, arguments), (_EXPTIMES, exptimes)):
-        if any(numbers):
-            flags |= flag
-            buffers.append(numbers_column(count).pack(*numbers))
-    if compress and sum(map(len, contents)) >= CONTENT_BYTES_MIN and (packed := compress_block(b"".join(contents))):
-        flags |= _COMPRESSED
-        contents = [packed]
-    return b"".join([BATCH_MARK, _HEAD.pack(flags, count), *buffers, *names, *contents])
-
-
-def _rows_of(proposal: Proposal) -> Iterator[_Row]:
-    commands, staged = proposal.commands, proposal.staged
-    if proposal.author is not None:
-        yield _BY, proposal.author.name, proposal.author.credential, 0, b""
-    if proposal.once is not None:
-        yield _ONCE, proposal.once.client, proposal.once.number, 0, b""
-    flags = [row for row in map(_flags_row, commands) if row is not None]
-    if flags and (proposal.is_transaction or proposal.once is not None):
-        # A repeated request would set the flags again, on whatever the file is by then.
-        raise ValueError("cluster version 1 can't set flags in a transaction or with a request id")
-    if proposal.is_transaction:
-        whole = b"".join([piece for command in commands for piece in loaded_pieces(content_in(command))])
-        yield _TOGETHER, b"", len(commands), 0, whole if staged is None else staged.number
-        sizes = [size_of(content_in(command)) for command in commands] if staged is None else staged.sizes
-        for command, size in zip(commands, sizes, strict=True):
-            yield _row_of(command, size or b"")
-    elif isinstance(commands[0], c.Check):
-        raise ValueError("cluster version 1 has checks only in transactions")
-    else:
-        content = getattr(commands[0], _LAYOUTS[type(commands[0])].content, b"")
-        yield _row_of(commands[0], bytes_of(content) if staged is None else staged.number)
-        yield from flags
-
-
-def _row_of(command: Command, content: bytes | int) -> _Row:
-    if getattr(command, "modified_us", 0):
-        raise ValueError("cluster version 1 has no dates")
-    layout = _LAYOUTS[type(command)]
-    argument = getattr(command, layout.argument, 0)
-    if isinstance(command, c.SetUser):
-        argument = ANY_VERSION if command.exists else 0
-    return layout.operation, getattr(command, layout.name, b""), argument, getattr(command, layout.exptime, 0), content
-
-
-def _flags_row(command: Command) -> _Row | None:
-    """Return the row that changes the flags after a command; None if it needs none."""
-    if isinstance(command, c.Write | c.Cas | c.ImportFile) and command.attributes:
-        flags = flags_of(command.attributes)
-        if command.attributes != with_flags(flags):
-            raise ValueError("cluster version 1 has no attributes other than memcached's flags")
-        return _FLAGS, command.name, flags, 0, b""
-    add, keep = getattr(command, "add_flags", 0), getattr(command, "keep_flags", FLAGS_MAX)
-    return None if (add, keep) == (0, FLAGS_MAX) else (_FLAGS, c.name_in(command), add, keep, b"")
-
-
-# Reading batches
+# Batches
 
 
 def decode_batch(payload: BytesIO) -> list[Proposal | Writes]:

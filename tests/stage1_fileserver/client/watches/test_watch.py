@@ -91,10 +91,9 @@ async def test_a_silent_server_is_asked_for_its_progress(monkeypatch: pytest.Mon
 
 
 async def test_a_server_that_leaves_hands_its_watchers_over(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One of release 0.2.0 first denies that it is watching."""
     monkeypatch.setattr(watch, "SILENCE_SECONDS", 0.01)
     async with scripted(modern(b"WATCH 5\r\n" + single(6))) as (successor,):
-        farewell = b"ERR_CMD_ERR this connection isn't watching\r\nERR_REDIRECT %b\r\n" % str(successor).encode()
+        farewell = b"ERR_REDIRECT %b\r\n" % str(successor).encode()
         async with scripted(modern(b"WATCH 5\r\n", farewell)) as addresses:
             changes = await in_thread(lambda: Client(addresses).watch())
             assert await outline(changes, 1) == [(6, True)]

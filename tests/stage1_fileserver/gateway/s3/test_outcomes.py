@@ -165,20 +165,16 @@ def test_strangers_can_have_only_so_many_public_downloads(monkeypatch, is_only_p
     assert asyncio.run(download_without_reading()) == statuses
 
 
-@pytest.mark.parametrize(
-    ("cluster_version", "expected"), [(2, [b"begin", b"check-some", b"write", b"commit"]), (3, [b"put-object"])]
-)
-def test_a_small_put_is_one_request_if_the_server_knows_it(cluster_version, expected):
+def test_a_small_put_is_one_request():
     words = []
 
     def reply_to(line):
-        found = [word for word in line.split() if word in (*expected, b"act-as")]
+        found = [word for word in line.split() if word in (b"put-object", b"act-as")]
         words.extend(found)
         return b"OK 1\r\n" if found else None
 
     async def put():
-        status = b'{"cluster_version": %d}' % cluster_version
-        upstreams, pieces = s3_upstreams(CONFIG, connecting_to(reply_to, [], status)), iter([b"x", b""])
+        upstreams, pieces = s3_upstreams(CONFIG, connecting_to(reply_to, [])), iter([b"x", b""])
         api = S3Api(CONFIG, upstreams, Guard(Origins(CONFIG), upstreams.status))
 
         async def receive():
@@ -189,7 +185,7 @@ def test_a_small_put_is_one_request_if_the_server_knows_it(cluster_version, expe
         return response.status
 
     assert asyncio.run(put()) == 200
-    assert words == [b"act-as", *expected]
+    assert words == [b"act-as", b"put-object"]
 
 
 def test_a_download_fails_if_the_server_cannot_read_on():

@@ -263,13 +263,12 @@ def test_the_caches_of_five_servers_share_a_machine() -> None:
     assert 5 * cached_bytes > 13 * GIB
 
 
-@pytest.mark.parametrize(("version", "large_bytes"), [(1, MIB), (2, 0)])
-def test_large_files_count_only_while_there_are_no_blobs(version: int, large_bytes: int) -> None:
+def test_large_files_count_only_without_a_disk() -> None:
     store = Store()
-    store.upgrade(version)
+    store.upgrade(3)
     for command in (Write(b"small", bytes(1000)), Write(b"large", cut(bytes(MIB)))):
         execute(store, 1, Proposal((command,)))
-    assert 0 <= resident_bytes(store, has_disk=True) - (1000 + large_bytes + 2 * memory_watch.FILE_BYTES) < 100
+    assert 0 <= resident_bytes(store, has_disk=True) - (1000 + 2 * memory_watch.FILE_BYTES) < 100
     assert resident_bytes(store, has_disk=False) == 1000 + MIB + 2 * memory_watch.FILE_BYTES
 
 

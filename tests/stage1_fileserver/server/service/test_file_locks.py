@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.model.answers import Locks
 from fileserver.model.commands import CheckIdentity, CheckLease, Proposal, SetAttributes, SetLease, SetLocks, Write
-from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, NOT_FOUND, Invalid, NotApplied, Reason
+from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, NOT_FOUND, NotApplied, Reason
 from fileserver.model.file_locks import Claim, parse_spans
 from fileserver.model.files import identity_of
 from fileserver.model.keeping.kept import At
@@ -15,7 +15,7 @@ from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.requests import Request
 from tests.stage1_fileserver.protocol.test_reply_parser import parse
 from tests.stage1_fileserver.server.service.test_permissions import signed_in, user
-from tests.support.fake_backend import Client, Server
+from tests.support.fake_backend import Client
 
 BEGIN = Proposal((SetLease(b"", b"one", 10, is_new=True),))
 LOCK = Proposal((SetLocks(b"d/a", 1, b"one", b"x0-5,s9-10"),))
@@ -98,11 +98,6 @@ def test_locks_work_on_a_full_server(client: Client, reason: Reason) -> None:
     assert reply(client, SET_MODE).reason is reason
     deleting = b"begin\r\ncheck-lease one\r\ncheck-identity d/a 1\r\ndelete d/a\r\ncommit\r\n"
     assert client.asks(deleting).endswith(b"QUEUED\r\nOK 2\r\n")
-
-
-@pytest.mark.parametrize("proposal", [BEGIN, LOCK, SET_MODE, Proposal((CheckIdentity(b"d/a", 1),))])
-def test_nothing_new_enters_the_log_before_the_upgrade(proposal: Proposal) -> None:
-    assert reply(Client(Server(cluster_version=2)), proposal) == Invalid(Reason.UPGRADING, (3, 2))
 
 
 def test_files_and_locks_are_hidden_from_those_who_may_not_read_them(client: Client) -> None:

@@ -6,7 +6,6 @@ import pytest
 
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.users import hash_token
-from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.grammar import RULES
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
 
@@ -40,10 +39,10 @@ def events() -> list[tuple[str, dict[str, str]]]:
     return []
 
 
-@pytest.fixture(params=[1, SUPPORTED_VERSION], ids="cluster version {}".format)
-def root(request: pytest.FixtureRequest, events: list[tuple[str, dict[str, str]]]) -> Client:
+@pytest.fixture
+def root(events: list[tuple[str, dict[str, str]]]) -> Client:
     """An admin of a server with some files, on which everybody has to sign in."""
-    client = Client(Server(cluster_version=request.param, audit_log=lambda *event: events.append(event), may_stop=True))
+    client = Client(Server(audit_log=lambda *event: events.append(event), may_stop=True))
     for name in FILES:
         ask(client, b"write %b 1\r\nx\r\n" % name)
     assert ask(client, user(b"add-user", b"root", b"admin")) == OK
@@ -198,13 +197,11 @@ def test_other_files_are_out_of_reach(anna: Client, root: Client, command: bytes
 @pytest.mark.parametrize("command", SINCE_VERSION_2)
 def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes) -> None:
     before, request = root.backend.store.state_hash(), SINCE_VERSION_2[command]
-    is_upgraded = root.backend.store.cluster_version >= 2
-    assert ask(anna, request).startswith(DENIED if is_upgraded else b"ERR_CMD_ERR this needs cluster version")
+    assert ask(anna, request).startswith(DENIED)
     assert root.backend.store.state_hash() == before
-    assert ask(root, request).startswith(b"OK") == is_upgraded
+    assert ask(root, request).startswith(b"OK")
 
 
-@pytest.mark.parametrize("root", [2, 3], indirect=True)
 def test_a_put_has_the_permissions_of_its_transaction(anna: Client, root: Client) -> None:
     before = root.backend.store.state_hash()
     assert ask(anna, b"put-object conf/x 0\r\n\r\n") == DENIED.replace(b"\r", b" conf/x\r")
@@ -213,7 +210,6 @@ def test_a_put_has_the_permissions_of_its_transaction(anna: Client, root: Client
     assert ask(anna, b"put-object conf/b/x 0\r\n\r\n").startswith(b"OK")
 
 
-@pytest.mark.parametrize("root", [2], indirect=True)
 @pytest.mark.parametrize("command", WITH_UPLOAD)
 def test_an_upload_has_the_permissions_of_its_file(anna: Client, root: Client, command: bytes) -> None:
     for name in (b"conf/a", b"conf/b/c", b"conf2"):
@@ -225,7 +221,6 @@ def test_an_upload_has_the_permissions_of_its_file(anna: Client, root: Client, c
     assert ask(root, WITH_UPLOAD[command]).startswith(b"OK")
 
 
-@pytest.mark.parametrize("root", [3], indirect=True)
 @pytest.mark.parametrize("command", WITH_RULES)
 def test_kept_versions_need_their_permissions(anna: Client, root: Client, command: bytes) -> None:
     before = root.backend.store.state_hash()
@@ -234,7 +229,6 @@ def test_kept_versions_need_their_permissions(anna: Client, root: Client, comman
     assert DENIED not in ask(root, WITH_RULES[command])
 
 
-@pytest.mark.parametrize("root", [3], indirect=True)
 @pytest.mark.parametrize("command", FOR_MOUNTS)
 def test_what_mounts_do_needs_permissions(
     anna: Client, root: Client, command: bytes, events: list[tuple[str, dict[str, str]]]
@@ -246,7 +240,6 @@ def test_what_mounts_do_needs_permissions(
     assert DENIED not in ask(root, FOR_MOUNTS[command])
 
 
-@pytest.mark.parametrize("root", [3], indirect=True)
 def test_the_audit_log_has_what_can_destroy_versions(root: Client, events: list[tuple[str, dict[str, str]]]) -> None:
     for command in (b"keep", b"lifecycle", b"purge"):
         ask(root, WITH_RULES[command])
@@ -254,7 +247,6 @@ def test_the_audit_log_has_what_can_destroy_versions(root: Client, events: list[
     assert recorded == [("rule set", "conf/b/"), ("lifecycle set", "conf/"), ("versions removed", "conf/b/c")]
 
 
-@pytest.mark.parametrize("root", [2], indirect=True)
 def test_the_audit_log_has_both_names(anna: Client, events: list[tuple[str, dict[str, str]]]) -> None:
     ask(anna, b"rename conf/b/c other")
     ask(anna, b"begin\r\ndelete conf/b/c\r\ncopy conf/a conf2\r\ncommit")
@@ -310,7 +302,6 @@ def test_watches_show_what_may_be_read_and_end_with_the_permission(anna: Client,
     assert anna.conversation.output.is_closed
 
 
-@pytest.mark.parametrize("root", [2], indirect=True)
 def test_a_subscription_ends_when_other_files_become_readable(anna: Client, root: Client) -> None:
     assert ask(anna, b"subscribe") == b"WATCH 5\r\n"
     assert ask(root, b"add-user anyone 10\r\nread other") == OK

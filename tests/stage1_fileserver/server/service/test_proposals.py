@@ -29,9 +29,9 @@ def test_a_command_that_needs_a_higher_cluster_version_is_refused_until_the_upgr
     assert client.asks(b"touch x 9\r\n") == b"OK 1\r\n"
 
 
-@pytest.fixture(params=[1, 2], ids="cluster version {}".format)
-def server(request: pytest.FixtureRequest) -> Server:
-    return Server(cluster_version=request.param)
+@pytest.fixture
+def server() -> Server:
+    return Server()
 
 
 def unlucky_client(server: Server) -> Client:

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from fileserver.model.commands import DropStaging, StagePiece
+from fileserver.model.commands import DropStaging, StageBlob
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
@@ -20,10 +20,10 @@ NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
 TIMEOUT = OutcomeUnknown(Reason.NO_MAJORITY, waited_seconds=5)
 
 
-@pytest.fixture(params=[1, 2], ids="cluster version {}".format)
-def client(request: pytest.FixtureRequest) -> Iterator[Client]:
+@pytest.fixture
+def client() -> Iterator[Client]:
     """A client of a server that must have released everything at the end of the test."""
-    client = Client(Server(cluster_version=request.param))
+    client = Client(Server(blob_bytes=PIECE_BYTES))
     yield client
     client.server.complete_all()
     assert client.service.stagings.memory.used_bytes == 0
@@ -51,7 +51,7 @@ def stage_all(client: Client) -> None:
 
 def test_the_file_appears_at_once_after_all_pieces(client: Client) -> None:
     begin(client)
-    assert in_flight(client) == [StagePiece] * 5
+    assert in_flight(client) == [StageBlob] * 5
     stage_all(client)
     assert client.backend.store.lookup(b"x") is None
     assert client.takes_all() == b"OK 1\r\n"
@@ -75,7 +75,7 @@ def test_few_pieces_are_in_flight_but_every_upload_advances(client: Client) -> N
     client.server.settle()
     pieces = [batch.proposals[0].commands[0] for batch in client.backend.bulk]
     assert PIECES_IN_FLIGHT_MAX <= len(pieces) < PIECES_IN_FLIGHT_MAX + len(clients)
-    assert len({piece.staging for piece in pieces if isinstance(piece, StagePiece)}) == len(clients)
+    assert len({piece.staging for piece in pieces if isinstance(piece, StageBlob)}) == len(clients)
     assert {each.takes_all() for each in clients} == {b"OK %d\r\n" % (number + 1) for number in range(10)}
 
 
@@ -93,7 +93,7 @@ def test_after_a_piece_fails_the_file_is_known_not_to_be_written(
     begin(client)
     for _ in range(failing):
         client.backend.bulk.pop(0).failed(error)
-    assert in_flight(client) == [StagePiece] * (5 - failing) + [DropStaging]
+    assert in_flight(client) == [StageBlob] * (5 - failing) + [DropStaging]
     assert not client.backend.bulk[-1].is_awaited, "the pieces have to be removed however long that takes"
     assert client.takes_all() == encode_error(told)
     assert client.asks(b"stat x\r\n") == NOT_FOUND

@@ -8,8 +8,16 @@ from random import Random
 import pytest
 
 from fileserver.model.blobs import Extent
-from fileserver.model.commands import Delete, DropStaging, SealStaging, SetQuota, StageBlob, StagePiece, Write
-from fileserver.model.contents import PIECE_BYTES, bytes_of, pieces_of, size_of
+from fileserver.model.commands import (
+    DECLARATIONS,
+    Copy,
+    Delete,
+    DropStaging,
+    SetQuota,
+    StageBlob,
+    Write,
+)
+from fileserver.model.contents import PIECE_BYTES, bytes_of, pieces_of
 from fileserver.model.errors import DENIED, OVER_QUOTA, STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.users import hash_token
 from fileserver.protocol.replies import encode_error
@@ -34,17 +42,10 @@ OK = b"OK\r\n"
 QUEUED = b"QUEUED\r\n"
 
 
-def versions(*numbers: int):
-    return pytest.mark.parametrize("server", numbers, ids="cluster version {}".format, indirect=True)
-
-
-all_versions = versions(1, 2, 3)
-
-
-@pytest.fixture(params=[2, 3], ids="cluster version {}".format)
-def server(request: pytest.FixtureRequest) -> Iterator[Server]:
+@pytest.fixture
+def server() -> Iterator[Server]:
     """A server that must have released everything at the end of the test."""
-    server = Server(cluster_version=request.param, blob_bytes=BLOB_BYTES)
+    server = Server(blob_bytes=BLOB_BYTES)
     yield server
     server.complete_all()
     assert server.service.stagings.memory.used_bytes == 0
@@ -78,11 +79,9 @@ def stored(server: Server, name: bytes = b"x") -> bytes | None:
 
 
 def gathered_bytes(server: Server) -> int:
-    """Return how much waits in this server for the next blob. In cluster version 2, it waits in the store."""
+    """Return how much waits in this server for the next blob."""
     server.complete_all()
     stagings = server.service.stagings
-    if server.backend.store.cluster_version < 3:
-        return 0
     return stagings.memory.streamed_bytes - stagings.travelling_bytes
 
 
@@ -104,7 +103,6 @@ def blob_sizes(server: Server, name: bytes = b"x") -> list[int | None]:
 # While content arrives
 
 
-@all_versions
 @pytest.mark.parametrize("line", [b"write x", b"cas x 0", b"append x", b"once anna 1 write x"])
 def test_content_is_staged_before_its_end_and_appears_at_once(server: Server, client: Client, line: bytes) -> None:
     client.streams(request(line)[:-1])
@@ -125,23 +123,6 @@ def test_parts_and_imported_files_are_streamed(server: Server, client: Client) -
     assert stored(server) == stored(server, b"y") == CONTENT
 
 
-@versions(2)
-@pytest.mark.parametrize("chunk_bytes", [1000, 70_001, PIECE_BYTES, 3 * PIECE_BYTES, 2 * len(CONTENT)])
-def test_pieces_are_whole_blocks_and_seals_share_their_batches(client: Client, chunk_bytes: int) -> None:
-    client.streams(request(b"write x"), chunk_bytes)
-    steps = [
-        [
-            size_of(each.content) if isinstance(each, StagePiece) else each
-            for proposal in batch.proposals
-            for each in proposal.commands
-        ]
-        for batch in client.backend.bulk
-    ]
-    blob = [[PIECE_BYTES]] * 3 + [[PIECE_BYTES, SealStaging(1, BLOB_BYTES)]]
-    assert steps == [*blob, *blob, [PIECE_BYTES], [7, SealStaging(1, PIECE_BYTES + 7)]]
-
-
-@versions(3)
 def test_a_whole_piece_is_not_copied_into_its_blob(server: Server, client: Client) -> None:
     piece = CONTENT[:PIECE_BYTES]
     for data in (b"write x %d\r\n" % (PIECE_BYTES + 1), piece, b"x\r\n"):
@@ -150,18 +131,8 @@ def test_a_whole_piece_is_not_copied_into_its_blob(server: Server, client: Clien
     assert server.backend.store.lookup(b"x").content[0].blob.blocks[0] is piece
 
 
-@versions(2)
-def test_a_whole_piece_is_not_copied(client: Client) -> None:
-    piece = CONTENT[:PIECE_BYTES]
-    for data in (b"write x %d\r\n" % len(CONTENT), piece, b"x"):
-        client.sends(data)
-    client.server.settle()
-    assert client.backend.bulk[0].proposals[0].commands[0].content is piece
-    client.conversation.lose()
-
-
-@versions(1, 2)
 def test_a_client_waits_while_the_cluster_is_behind(server: Server, client: Client) -> None:
+    server.service.stagings.blob_bytes = PIECE_BYTES
     client.sends(b"write x %d\r\n" % MAX_FILE_BYTES)
     for _ in range(3):
         pieces = 0
@@ -205,17 +176,6 @@ def test_many_uploads_seal_earlier_even_if_their_clients_pause() -> None:
         assert stored(server) == CONTENT
 
 
-def test_the_cluster_version_may_rise_meanwhile() -> None:
-    server = Server(cluster_version=1, blob_bytes=BLOB_BYTES)
-    client, data = Client(server, max_file_bytes=MAX_FILE_BYTES), request(b"write x")
-    client.streams(data[:500_000])
-    server.complete_all()
-    server.backend.store.upgrade(2)
-    assert streamed(client, data[500_000:]) == b"OK 1\r\n"
-    assert stored(server) == CONTENT
-    assert None not in blob_sizes(server)
-
-
 # Blobs beside the log
 
 
@@ -227,7 +187,6 @@ def replicate(server: Server, error: Error | None = None) -> list[int]:
     return [blob_id.number for blob_id in ids]
 
 
-@versions(3)
 def test_the_log_has_only_the_ids_and_the_proposal_waits_for_the_blobs(server: Server, client: Client) -> None:
     backend = server.backend
     backend.replicating = []
@@ -243,7 +202,6 @@ def test_the_log_has_only_the_ids_and_the_proposal_waits_for_the_blobs(server: S
     assert (client.takes_all(), stored(server)) == (b"OK 1\r\n", CONTENT)
 
 
-@versions(3)
 @pytest.mark.parametrize("error", [None, NotApplied(Reason.NO_MAJORITY)])
 def test_a_long_upload_makes_sure_that_one_majority_has_all_blobs(server: Server, client: Client, error) -> None:
     """Servers that were restarted in turn each lack some, and all changes would wait for them."""
@@ -256,7 +214,6 @@ def test_a_long_upload_makes_sure_that_one_majority_has_all_blobs(server: Server
     assert client.takes_all() == (encode_error(error) if error else b"OK 1\r\n")
 
 
-@versions(3)
 def test_an_upload_whose_blobs_find_no_majority_is_not_applied(server: Server, client: Client) -> None:
     server.backend.replicating = []
     streamed(client, request(b"write x"))
@@ -268,7 +225,6 @@ def test_an_upload_whose_blobs_find_no_majority_is_not_applied(server: Server, c
     assert (client.takes_all(), stored(server)) == (b"", None)
 
 
-@versions(3)
 def test_uploads_share_a_window_and_take_turns(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(staging, "TRAVELLING_BYTES_MAX", 2 * BLOB_BYTES)
     server.backend.replicating = []
@@ -286,7 +242,6 @@ def test_uploads_share_a_window_and_take_turns(server: Server, monkeypatch: pyte
     assert long.takes_all() == b"OK 2\r\n"
 
 
-@versions(3)
 def test_the_store_sees_the_progress_of_a_very_slow_client(server: Server, client: Client) -> None:
     data = request(b"write x")
     for start in range(0, len(data), PIECE_BYTES):
@@ -298,19 +253,9 @@ def test_the_store_sees_the_progress_of_a_very_slow_client(server: Server, clien
     assert (client.takes_all(), stored(server)) == (b"OK 1\r\n", CONTENT)
 
 
-def test_an_upload_that_began_before_the_upgrade_stays_in_the_log() -> None:
-    server = Server(cluster_version=2, blob_bytes=BLOB_BYTES)
-    server.backend.replicating = []
-    client, data = Client(server, max_file_bytes=MAX_FILE_BYTES), request(b"write x")
-    streamed(client, data[:700_000])
-    server.backend.store.upgrade(3)
-    assert (streamed(client, data[700_000:]), stored(server)) == (b"OK 1\r\n", CONTENT)
-
-
 # Uploads that fail
 
 
-@all_versions
 @pytest.mark.parametrize("end", ["lost", "end of input", "stall", "wrong numbytes"])
 def test_an_unfinished_upload_is_dropped(server: Server, client: Client, end: str) -> None:
     client.streams(request(b"write x")[:-2])
@@ -327,7 +272,6 @@ def test_an_unfinished_upload_is_dropped(server: Server, client: Client, end: st
     assert stored(server) is None
 
 
-@all_versions
 @pytest.mark.parametrize("cause", ["full disk", "timeout", "lost session"])
 def test_after_a_failure_the_rest_is_discarded(server: Server, client: Client, cause: str) -> None:
     data, backend = request(b"write x"), server.backend
@@ -401,7 +345,6 @@ def without_staging(client: Client, data: bytes) -> bytes:
     return streamed(client, data[-100:])
 
 
-@all_versions
 def test_content_without_permission_is_discarded(server: Server, client: Client) -> None:
     restrict(server)
     assert without_staging(client, request(b"write x", HUGE)) == encode_error(DENIED)
@@ -437,7 +380,6 @@ def stalled(server: Server, line: bytes) -> Client:
     return client
 
 
-@versions(3)
 @pytest.mark.parametrize("names", [b"abcd", b"aaaa"])
 def test_uploads_in_progress_count_for_quotas(server: Server, names: bytes) -> None:
     server.backend.apply(SetQuota(b"", 5 * len(HUGE) // 2, 0))
@@ -447,7 +389,6 @@ def test_uploads_in_progress_count_for_quotas(server: Server, names: bytes) -> N
     assert [streamed(each, b"\n") for each in clients] == [b"OK 1\r\n", b"OK 2\r\n", refused, refused]
 
 
-@versions(3)
 def test_transactions_in_progress_count_for_quotas(server: Server) -> None:
     server.backend.apply(SetQuota(b"", 3 * len(HUGE) // 2, 0))
     clients = [stalled(server, b"begin\r\nwrite " + name) for name in (b"a", b"b")]
@@ -458,7 +399,6 @@ def test_transactions_in_progress_count_for_quotas(server: Server) -> None:
     ]
 
 
-@versions(3)
 def test_many_small_transactions_in_progress_count_for_quotas(server: Server) -> None:
     server.backend.apply(SetQuota(b"", UNCHECKED_BYTES_MAX, 0))
     clients = [Client(server, max_file_bytes=MAX_FILE_BYTES) for _ in range(12)]
@@ -469,7 +409,6 @@ def test_many_small_transactions_in_progress_count_for_quotas(server: Server) ->
         each.conversation.lose()
 
 
-@versions(3)
 def test_an_upload_that_can_never_fit_refuses_no_other(server: Server, client: Client) -> None:
     server.backend.apply(SetQuota(b"", len(HUGE), 0))
     hopeless = Client(server, max_file_bytes=MAX_FILE_BYTES)
@@ -479,7 +418,6 @@ def test_an_upload_that_can_never_fit_refuses_no_other(server: Server, client: C
     hopeless.conversation.lose()
 
 
-@versions(3)
 def test_files_that_fill_their_quota_can_be_replaced_at_once(server: Server, client: Client) -> None:
     server.backend.apply(SetQuota(b"", 2 * len(HUGE), 0))
     assert streamed(client, request(b"write a", HUGE) + request(b"write b", HUGE)) == b"OK 1\r\nOK 2\r\n"
@@ -487,7 +425,6 @@ def test_files_that_fill_their_quota_can_be_replaced_at_once(server: Server, cli
     assert [streamed(each, b"\n") for each in clients] == [b"OK 3\r\n", b"OK 4\r\n"]
 
 
-@versions(3)
 def test_an_upload_can_be_repeated_although_its_first_server_has_died(server: Server, client: Client) -> None:
     backend = server.backend
     backend.apply(SetQuota(b"", len(HUGE), 0), StageBlob(1, BLOB_BYTES, 0, b"x", len(HUGE)))
@@ -496,7 +433,6 @@ def test_an_upload_can_be_repeated_although_its_first_server_has_died(server: Se
     backend.apply(DropStaging(1))
 
 
-@versions(3)
 def test_a_client_without_permission_reserves_nothing(server: Server, client: Client) -> None:
     restrict(server)
     streamed(client, b"begin\r\n" + request(b"write x"))
@@ -536,16 +472,14 @@ def test_a_transaction_can_make_room_after_its_content(server: Server, client: C
 # Transactions
 
 
-@all_versions
 def test_a_transaction_seals_only_its_large_content(server: Server, client: Client) -> None:
     files = {b"a": b"a", b"b": CONTENT, b"c": CONTENT[:PIECE_BYTES], b"d": b"", b"e": CONTENT[:BLOB_BYTES], b"f": b"f"}
     client.streams(b"begin\r\n" + b"".join(request(b"write " + name, each) for name, each in files.items()))
     assert staged_bytes(server) >= len(CONTENT) + BLOB_BYTES
     assert streamed(client, b"check g 0\r\ncommit\r\n") == OK + QUEUED * 7 + b"OK 6\r\n"
     assert {name: stored(server, name) for name in files} == files
-    if server.backend.store.cluster_version >= 2:
-        blobs = [[None], [BLOB_BYTES, BLOB_BYTES, PIECE_BYTES + 7], [None], [None], [BLOB_BYTES], [None]]
-        assert [blob_sizes(server, name) for name in files] == blobs
+    blobs = [[None], [BLOB_BYTES, BLOB_BYTES, PIECE_BYTES + 7], [None], [None], [BLOB_BYTES], [None]]
+    assert [blob_sizes(server, name) for name in files] == blobs
 
 
 @pytest.mark.parametrize("size", [30_000, PIECE_BYTES, 400_000])
@@ -559,7 +493,6 @@ def test_content_of_unknown_size_is_streamed_into_whole_blobs(server: Server, cl
     assert server.backend.store.lookup(b"x").attributes == (("a", "b"),)
 
 
-@all_versions
 @pytest.mark.parametrize("end", [b"abort\r\n", b"quit\r\n", b"trailer 1\r\n{\r\n", b"more 1\r\nxy\r\n"])
 def test_a_transaction_that_cannot_be_committed_drops_its_upload(server: Server, client: Client, end: bytes) -> None:
     client.streams(b"begin\r\n" + request(b"write x"))
@@ -579,16 +512,16 @@ def test_all_content_of_a_transaction_counts_against_its_limit(server: Server) -
     assert commit.startswith(b"ERR_CMD_ERR nothing was changed")
 
 
-@pytest.mark.parametrize("server", [1], indirect=True)
-def test_a_transaction_may_need_a_higher_version_after_its_content(client: Client) -> None:
+def test_a_transaction_may_need_a_higher_version_after_its_content(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(DECLARATIONS, Copy, DECLARATIONS[Copy]._replace(since=4))
+    client = Client(Server(cluster_version=3), max_file_bytes=MAX_FILE_BYTES)
     replies = streamed(client, b"begin\r\n" + request(b"write x") + b"copy x y\r\ncommit\r\n")
-    assert replies == OK + QUEUED * 2 + encode_error(client.backend.upgrade_needed(2))
+    assert replies == OK + QUEUED * 2 + encode_error(client.backend.upgrade_needed(4))
 
 
 # memcached
 
 
-@all_versions
 def test_memcached_streams_its_values(server: Server, memcached: Client) -> None:
     memcached.streams(request(b"set x 5 0")[:-1])
     assert staged_bytes(server) == 9 * PIECE_BYTES
@@ -599,7 +532,6 @@ def test_memcached_streams_its_values(server: Server, memcached: Client) -> None
     assert stored(server) is None
 
 
-@all_versions
 @pytest.mark.parametrize("exptime", [b"0", b"-1"])
 def test_a_meta_command_can_use_its_value_in_a_later_step(server: Server, memcached: Client, exptime: bytes) -> None:
     server.backend.apply(Write(b"x", b"1"), Write(b"x", b"2"))
@@ -607,7 +539,6 @@ def test_a_meta_command_can_use_its_value_in_a_later_step(server: Server, memcac
     assert stored(server) == CONTENT
 
 
-@all_versions
 def test_a_meta_command_retries_with_its_value(server: Server, memcached: Client) -> None:
     other = Client(server, MemcachedConversation, MAX_FILE_BYTES)
     data = request(b"ms x", CONTENT, b" MA N0")

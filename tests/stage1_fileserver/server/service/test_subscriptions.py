@@ -106,8 +106,7 @@ def test_changes_from_before_the_upgrade_are_one_transaction() -> None:
     client = Client(Server(cluster_version=1))
     commit(client, b"a", b"b")
     commit(client, b"c")
-    assert client.asks(b"track 0\r\n").startswith(b"ERR_CMD_ERR")
-    client.backend.store.upgrade(2)
+    client.backend.store.upgrade(3)
     commit(client, b"d")
     assert outline(client.asks(b"track 1\r\n"))[1:] == ["CHANGE 2", "CHANGE 3", "COMMIT 3", "CHANGE 4", "COMMIT 4"]
 

@@ -19,9 +19,9 @@ from tests.support.fake_backend import SECOND_US, Client, Server
 DAY = 24 * 3600
 
 
-@pytest.fixture(params=[1, 2], ids="cluster version {}".format)
-def server(request: pytest.FixtureRequest) -> Server:
-    return Server(cluster_version=request.param)
+@pytest.fixture
+def server() -> Server:
+    return Server()
 
 
 class Memcached(Client):
@@ -401,7 +401,6 @@ def test_clients_sign_in_by_their_first_set(server: Server, client: Memcached) -
     assert client.asks(b"set b 0 0 1\r\nx\r\n").startswith(b"CLIENT_ERROR")
 
 
-@pytest.mark.parametrize("server", [2], indirect=True)
 def test_the_longest_key_may_consist_of_characters_that_are_escaped(client: Memcached) -> None:
     key = b"\x01" * 250
     assert (
