@@ -40,7 +40,7 @@ def save(client: Client, file: BinaryIO, progress: Progress, *, is_stream: bool 
 
 
 def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
-    # From cluster version 2 on, all files have dates. Until then, the previous release has to be able to restore them.
+    # Only a server of release 0.2.0 sends no dates, and that release has to be able to restore its backup.
     pages = dump.pages()
     first = [*islice(pages, 1)]
     has_details = any(file.modified_us for page in first for _, file in page.files)

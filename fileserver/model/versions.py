@@ -33,6 +33,8 @@ PREVIOUS_VERSION: Final = SUPPORTED_VERSION - 1
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
 VERSION_4: Final = 4
+
+# For replaying the logs of older releases with the results that they had.
 TYPED_BATCHES_SINCE: Final = 2
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
 SUBSCRIPTIONS_SINCE: Final = 2
@@ -50,9 +52,5 @@ ORIGINS_SINCE: Final = 3
 EDITS_SINCE: Final = 3
 BLOB_COLUMNS_SINCE: Final = 3
 STAGING_DEADLINES_SINCE: Final = 3
-BLOBS_BESIDE_LOG_SINCE: Final = 3
-KEPT_VERSIONS_SINCE: Final = 3
-PUTS_SINCE: Final = 3
-"""Batches have runs of puts, and all servers know the request ``put-object``."""
 UNUSED_BYTES_COUNT_SINCE: Final = 3
 """Quotas count whole blobs, also if a file or an upload has only a range of one."""

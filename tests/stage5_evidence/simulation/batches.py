@@ -8,7 +8,7 @@ SIZE_MAX = 1 << 26
 """The limit of appends."""
 
 
-def encode(*changes: Command | Proposal, cluster_version: int = 1, date_us: int = 0) -> bytes:
+def encode(*changes: Command | Proposal, cluster_version: int = 3, date_us: int = 0) -> bytes:
     """Encode a batch. A command stands for a proposal with nothing else."""
     return encode_batch(
         [each if isinstance(each, Proposal) else Proposal((each,)) for each in changes],

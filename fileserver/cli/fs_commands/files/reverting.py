@@ -29,7 +29,6 @@ from fileserver.client import (
     FileInfo,
     GoneError,
     NoSuchFileError,
-    UnsupportedError,
 )
 from fileserver.client.past import Located, is_folder_name, locate
 from fileserver.client.session import run
@@ -116,11 +115,7 @@ def _refuse_clash(context: click.Context, client: Client, name: bytes) -> None:
 def _revert_version(client: Client, name: bytes, version: int) -> None:
     try:
         print(client.revert(name, version))
-    except (NoSuchFileError, UnsupportedError):
-        _rewrite_from_history(client, name, version)
-    except BadRequestError as error:
-        if error.reason not in (Reason.NEEDS_UPGRADE, Reason.UPGRADING):
-            raise
+    except NoSuchFileError:
         _rewrite_from_history(client, name, version)
 
 

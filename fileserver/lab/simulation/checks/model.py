@@ -56,7 +56,7 @@ from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.batches import decode_batch
 
 Outcome: TypeAlias = int | Error | Aborted
@@ -164,7 +164,7 @@ class FilesModel:
         """The history may drop content up to this version, because disks were full."""
         self.forgotten_deletes: set[int] = set()
         """For the same reason, it may drop what these changes have deleted."""
-        self.cluster_version = 1
+        self.cluster_version = PREVIOUS_VERSION
         self.clock_us = 0
         self.first_date_us = self.first_date_index = 0
         """The first batch with a date. Files without one are shown with that date."""
@@ -182,7 +182,7 @@ class FilesModel:
         self.replaced: dict[int, tuple[int, bytes]] = {}
         """By version: the next change of its file, and its content."""
         self.links: set[int] = set()
-        """The changes that have copied or renamed a file, from cluster version 3 on."""
+        """The changes that have copied or renamed a file."""
         self.moved: dict[int, int] = {}
         """By version: the change that has renamed it, or has copied equal content over it."""
         self.equal_copies: set[int] = set()
@@ -215,7 +215,7 @@ class FilesModel:
         self._expiring: set[bytes] = set()
         self._staged: dict[tuple[int, int], tuple[c.StagePiece | c.StageBlob, ...]] = {}
         self._staged_at_us: dict[tuple[int, int], int] = {}
-        """When each staging got its last piece. Before cluster version 3, no time counts."""
+        """When each staging got its last piece."""
         self.expired_stagings: set[tuple[int, int]] = set()
         self._clients: dict[tuple[bytes, bytes], tuple[int, Outcome, int]] = {}
         """The number, outcome and time of each client's last change, by its user and its own name."""
@@ -225,9 +225,7 @@ class FilesModel:
         self.clock_us = max(self.clock_us, clock_us)
         self.leases.advance(self.clock_us)
         for key in [*self._staged]:
-            if self.cluster_version < 3:
-                self._staged_at_us[key] = self.clock_us
-            elif self._staged_at_us[key] + IDLE_SECONDS * 1_000_000 <= self.clock_us:
+            if self._staged_at_us[key] + IDLE_SECONDS * 1_000_000 <= self.clock_us:
                 del self._staged[key]
                 self.expired_stagings.add(key)
         if any(upload.deadline_us <= self.clock_us for upload in self.uploads.values()):
@@ -422,10 +420,9 @@ class FilesModel:
     def _link(self, index: int, name: bytes, new: FileState, *, is_moved: bool) -> int:
         """Make a change that shares the content of the version that ``new`` has."""
         version = self._record(index, EventKind.WRITE, name, new, new.content)
-        if self.cluster_version >= 3:
-            self.links.add(version)
-            if is_moved:
-                self.moved[new.version] = version
+        self.links.add(version)
+        if is_moved:
+            self.moved[new.version] = version
         return version
 
     def _known_outcome(self, client: tuple[bytes, bytes], number: int) -> Outcome | None:
@@ -511,7 +508,7 @@ class FilesModel:
                     self._staged_at_us[session, command.target] = self.clock_us
                 if (session, command.staging) in self.expired_stagings:
                     self.expired_stagings.add((session, command.target))
-            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealStaging, c.Compact, c.NoteErased)):
+            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.Compact, c.NoteErased)):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 
@@ -538,7 +535,7 @@ class FilesModel:
         appends = isinstance(command, (c.Append, c.Extend))
         new = FileState(0, 0, old.content + content if appends else content, deadline_us, 0, flags, kept, self._date_us)
         if not isinstance(command, c.Write | c.Cas):
-            new = attrs.evolve(new, made_by=self._lasting_identity(old))
+            new = attrs.evolve(new, made_by=old.identity)
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
 
     def _edit(self, index: int, command: c.Patch | c.Truncate) -> int | Error:
@@ -568,9 +565,6 @@ class FilesModel:
             last = self._effects.pop()
             self._effects.append(last._replace(old=earlier.old, is_append=earlier.is_append and last.is_append))
         return self.version
-
-    def _lasting_identity(self, file: FileState) -> int:
-        return file.identity if self.cluster_version >= 3 else 0
 
     def _use_identity(self, index: int, command: c.CheckIdentity | c.SetAttributes) -> int | Error:
         file = self.past[command.name][-1]
@@ -850,8 +844,7 @@ class FilesModel:
         """Give files new names, or none, all at once. The writes come before the deletes."""
         arriving = {new: self.past[old][-1] for old, new in moves.items() if new not in (old, b"")}
         for name, file in arriving.items():
-            renamed_us = self._date_us if self.cluster_version >= 3 else 0
-            moved = attrs.evolve(file, renamed_us=renamed_us, made_by=self._lasting_identity(file))
+            moved = attrs.evolve(file, renamed_us=self._date_us, made_by=file.identity)
             self._link(index, name, moved, is_moved=True)
         for old, new in moves.items():
             if old != new and old not in arriving:

@@ -113,7 +113,7 @@ REQUESTS = {
     b"import-end": b"import-end backup 0\r\n\r\n",
 }
 
-SINCE_VERSION_2 = {
+FILE_CHANGES = {
     b"copy": b"copy other conf/b/x",
     b"patch": b"patch other 0 1\r\ny\r\n",
     b"truncate": b"truncate other 0",
@@ -180,7 +180,7 @@ def test_the_requests_below_are_all_there_are() -> None:
     others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas", b"put-object"
     others += (*FOR_MOUNTS, b"find", b"check-lease", b"locks")  # test_file_locks.py has the last three.
     others += (b"resume-lease",)  # See test_lock_table.py.
-    assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
+    assert {*REQUESTS, *FILE_CHANGES, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
 @pytest.mark.parametrize("command", REQUESTS)
@@ -194,9 +194,9 @@ def test_other_files_are_out_of_reach(anna: Client, root: Client, command: bytes
     assert DENIED not in ask(root, REQUESTS[command])
 
 
-@pytest.mark.parametrize("command", SINCE_VERSION_2)
+@pytest.mark.parametrize("command", FILE_CHANGES)
 def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes) -> None:
-    before, request = root.backend.store.state_hash(), SINCE_VERSION_2[command]
+    before, request = root.backend.store.state_hash(), FILE_CHANGES[command]
     assert ask(anna, request).startswith(DENIED)
     assert root.backend.store.state_hash() == before
     assert ask(root, request).startswith(b"OK")
