@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterable
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -14,7 +14,6 @@ from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import Fetch, FetchQueue, Source
 from fileserver.server.blobs.messages import Kind
-from fileserver.server.blobs.progress import FetchProgress
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.states import BlobStates, Event
 from fileserver.server.blobs.writer import BlobWriter
@@ -24,6 +23,18 @@ from raftnode.runtime import Runtime, Say
 
 FETCHERS: Final = 8
 _EXPECTED_AT_ONCE: Final = 1000
+_COUNTED_AT_ONCE: Final = 10_000
+_LOG_EVERY_US: Final = 10_000_000
+
+
+@attrs.define
+class Progress:
+    """How far a server has got with fetching the blobs of a received snapshot, which can take hours."""
+
+    total_bytes: int = 0
+    missing_bytes: int = 0
+    missing_files: int = 0
+    next_log_us: int = 0
 
 
 @attrs.define(eq=False)
@@ -39,7 +50,7 @@ class BlobFetcher:
     _writer: BlobWriter
     _runtime: Runtime
     _say: Say
-    progress: FetchProgress | None = attrs.field(default=None, init=False)
+    progress: Progress | None = attrs.field(default=None, init=False)
     """Set while the blobs of a received snapshot are fetched."""
 
     @property
@@ -48,26 +59,37 @@ class BlobFetcher:
         late_bytes = sum(blob_id.size for blob_id in self._states.expected - self._store.stagings.promised)
         return late_bytes + (0 if self.progress is None else self.progress.missing_bytes)
 
-    async def fetch_all(self, blobs: Collection[Blob]) -> bool:
+    async def fetch_all(self, blobs: Iterable[Blob]) -> bool:
         """Get the missing blobs of a snapshot, a few at a time. Return False once one is temporarily unavailable.
 
         A blob that even the leader can't read counts as damage. Waiting for it would keep this server from helping
         with all other files, and from voting to delete that one.
         """
-        missing = [blob.id for blob in blobs if not self._states.has(blob.id)]
-        if not missing:
-            return True
-        total_bytes = sum(blob.id.size for blob in blobs)
-        progress = self.progress = FetchProgress(missing, total_bytes, self._runtime.now_us, self._say)
+        missing, progress = list[BlobId](), Progress()
+        for count, blob in enumerate(blobs, 1):
+            progress.total_bytes += blob.id.size
+            if not self._states.has(blob.id):
+                missing.append(blob.id)
+                progress.missing_files += 1
+                progress.missing_bytes += blob.id.size
+            if count % _COUNTED_AT_ONCE == 0:
+                await self._runtime.sleep(0)
+        return not missing or await self._fetch_missing(missing, progress)
+
+    async def _fetch_missing(self, missing: Iterable[BlobId], progress: Progress) -> bool:
         waiting, outcomes, finished = set[BlobId](), set[Kind](), Condition(self._runtime)
 
         def done(fetch: Fetch) -> None:
             waiting.remove(fetch.blob_id)
             outcomes.add(fetch.outcome)
             if fetch.outcome is not Kind.UNKNOWN:
-                progress.note_done(fetch.blob_id)
+                progress.missing_files -= 1
+                progress.missing_bytes -= fetch.blob_id.size
+                self._log(progress)
             finished.notify_all()
 
+        self.progress = progress
+        self._log(progress)
         try:
             for blob_id in missing:
                 await finished.wait_for(lambda: len(waiting) < FETCHERS)
@@ -79,6 +101,12 @@ class BlobFetcher:
         finally:
             self.progress = None
         return Kind.UNKNOWN not in outcomes
+
+    def _log(self, progress: Progress) -> None:
+        if (now_us := self._runtime.now_us()) >= progress.next_log_us:
+            progress.next_log_us = now_us + _LOG_EVERY_US
+            files, size_bytes = progress.missing_files, progress.missing_bytes
+            self._say("fetching content", files=files, bytes=size_bytes, total_bytes=progress.total_bytes)
 
     async def retry(self, pause_us: int) -> None:
         """Keep asking for the damaged and expected blobs that no other server has sent, until cancelled."""
