@@ -41,7 +41,6 @@ class PendingBlobs:
         self._blobs: Final = blobs
         self._clock: Final = clock
         self._progress_us = 0
-        blobs.distributor.on_replicated = self._replicated
 
     def add(self, ids: BlobIds, done: Callable[[Error | None], None]) -> None:
         """Replicate blobs, and call back exactly once. No other caller may be waiting for the same ones."""
@@ -68,18 +67,17 @@ class PendingBlobs:
         if pending.is_stored is False:
             pending.is_stored = None
             self._blobs.receiver.obtain(ids, Source(self._node.raft.server_id), partial(self._stored, ids))
-        if not pending.is_replicated:
-            self._blobs.distributor.spread(ids)
+        if ids in self.waiting and not pending.is_replicated:
+            self._blobs.distributor.spread(ids, partial(self._replicated, ids, pending))
 
     def _stored(self, ids: BlobIds, has_succeeded: bool) -> None:
         if pending := self.waiting.get(ids):
             pending.is_stored = has_succeeded
             self._finish_if_done(ids, pending)
 
-    def _replicated(self, ids: BlobIds) -> None:
-        if pending := self.waiting.get(ids):
-            pending.is_replicated = True
-            self._finish_if_done(ids, pending)
+    def _replicated(self, ids: BlobIds, pending: _Pending) -> None:
+        pending.is_replicated = True
+        self._finish_if_done(ids, pending)
 
     def _finish_if_done(self, ids: BlobIds, pending: _Pending) -> None:
         if pending.is_stored and pending.is_replicated:
@@ -88,5 +86,6 @@ class PendingBlobs:
 
     def _finish(self, ids: BlobIds, error: Error | None) -> None:
         if pending := self.waiting.pop(ids, None):
+            self._blobs.distributor.forget(ids)
             pending.done(error)
             self._node.wake()

@@ -51,20 +51,25 @@ class BlobDistributor:
     """The parts of the leader and the members. :mod:`fileserver.server.backend.pending_blobs` has the upload's."""
 
     def __init__(self, node: Node, receiver: BlobReceiver, runtime: Runtime) -> None:
-        self.on_replicated: Callable[[BlobIds], None] = lambda _ids: None
         self._node: Final = node
         self._receiver: Final = receiver
         self._now_us: Final = runtime.now_us
+        self._uploads: Final[dict[BlobIds, Callable[[], None]]] = {}
         self._spreads: Final[dict[BlobIds, _Spread]] = {}
         self._storing: Final[set[tuple[int, BlobIds]]] = set()
         """The offers that this server is working on, with their senders."""
         self._late: Final[set[int]] = set()
         self._ends_changed: Final = Condition(runtime)
 
-    def spread(self, ids: BlobIds) -> None:
+    def spread(self, ids: BlobIds, replicated: Callable[[], None]) -> None:
         """Ask the leader to bring blobs of this server to a majority. The request may be lost."""
+        self._uploads[ids] = replicated
         if self._node.raft.leader_id is not None:
             self._send(self._node.raft.leader_id, Step.SPREAD, ids)
+
+    def forget(self, ids: BlobIds) -> None:
+        """Stop waiting for the answer to `spread`."""
+        self._uploads.pop(ids, None)
 
     def receive(self, sender: int, message: BlobList) -> None:
         """Handle a step."""
@@ -76,7 +81,8 @@ class BlobDistributor:
             case Step.STORED:
                 self._stored(sender, message.ids)
             case Step.REPLICATED:
-                self.on_replicated(message.ids)
+                if replicated := self._uploads.pop(message.ids, None):
+                    replicated()
 
     async def run(self) -> None:
         """End each spread when its time has come, until cancelled."""
