@@ -10,7 +10,6 @@ import os
 import re
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 import click
@@ -19,7 +18,7 @@ from click.core import ParameterSource
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.spelling import with_spaces
 from fileserver.cli.terminal import visible
-from fileserver.client import FileInfo, UnsupportedError
+from fileserver.client import FileInfo
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.results import described
 from fileserver.client.session import run, versions_in
@@ -170,7 +169,6 @@ def _entries(context: click.Context, prefix: bytes) -> tuple[FileInfo, ...]:
         entries = {each.name: each for each in client.dir(prefix)}
         if context.command.name in _FOR_DELETED_FILES or context.params.get("at") is not None:
             query = ListAllVersions(VERSION_MAX, with_folders=True, only_deleted=True, prefix=prefix)
-            with suppress(UnsupportedError):
-                deleted = versions_in(run(client.session.call(query)))
-                entries |= {each.name: described(each.name, each.file) for each in deleted}
+            deleted = versions_in(run(client.session.call(query)))
+            entries |= {each.name: described(each.name, each.file) for each in deleted}
         return tuple(entries.values())

@@ -1,12 +1,12 @@
 """Pieces of content in a snapshot. What several files share is there once, and is shared again after a restore.
 
 Copying a file takes no memory. Without this, it could make a snapshot that no server has the memory to load. So the
-writer and the reader both number the large loose pieces in order, and from cluster version 2 on, a piece that comes
-again is replaced by its number. Long ropes are numbered in the same way.
+writer and the reader both number the large loose pieces in order, and a piece that comes again is replaced by its
+number. Long ropes are numbered in the same way.
 
 An extent is an array of its blob's number, size and checksum. Its start and end follow unless it is the whole blob.
-Most large files, such as photos, are *plain*: they consist of a few whole blobs. From cluster version 3 on, these
-are in columns, because a chunk for each would take most of the time.
+Most large files, such as photos, are *plain*: they consist of a few whole blobs. These are in columns, because
+a chunk for each would take most of the time.
 """
 
 from __future__ import annotations

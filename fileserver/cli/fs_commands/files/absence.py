@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
-from fileserver.client import Client, GoneError, NoSuchFileError, UnsupportedError
+from fileserver.client import Client, GoneError, NoSuchFileError
 from fileserver.client.arguments import encode_name
 from fileserver.client.past import has_rule
 from fileserver.client.session import run
@@ -17,10 +17,9 @@ def explaining_absence(client: Client, name: bytes, version: int | None) -> Iter
     try:
         yield
     except GoneError:
-        with suppress(UnsupportedError):
-            if version is not None and run(has_rule(client.session, name)):
-                text = name.decode("utf-8", "replace")
-                raise NoSuchFileError(f"version {version} of {text} isn't kept; see versions {text}") from None
+        if version is not None and run(has_rule(client.session, name)):
+            text = name.decode("utf-8", "replace")
+            raise NoSuchFileError(f"version {version} of {text} isn't kept; see versions {text}") from None
         raise
     except NoSuchFileError:
         if version is None:

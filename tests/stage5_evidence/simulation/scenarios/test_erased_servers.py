@@ -25,7 +25,7 @@ def erase_and_cut_off(cluster: Cluster) -> int:
 
 @scenario(PATIENT)
 def test_a_newer_command_is_not_called_malformed(cluster: Cluster) -> None:
-    (reply,) = cluster.get(erase_and_cut_off(cluster), Truncate(b"old", 1, 1000))
+    (reply,) = cluster.get(erase_and_cut_off(cluster), Truncate(b"old", 1, 1000), within_us=20 * SECOND_US)
     assert reply.line.startswith(b"ERR_INTERNAL not applied")
 
 
