@@ -143,6 +143,8 @@ class NodeTable:
         self._less_recent: dict[Name, int] = {}
         self._directory_dates: Final[dict[Name, int]] = {}
         """When the most recently changed directories had their last event, whether or not they have a node."""
+        self._markers: Final[dict[Name, int]] = {}
+        """The markers that events have most recently shown to exist. An event can't tell an edit from a creation."""
         self.root: Final = self._add(folder, FOLDER)
         self.root.is_doubted, self.root.is_private = bool(folder), not folder
 
@@ -348,8 +350,11 @@ class NodeTable:
     def notice(self, name: Name, version: int, *, is_removal: bool) -> None:
         """Take an event."""
         self._remember(name, version)
+        is_known_marker = bool(self._markers.pop(name, 0))
+        if name.endswith(b"/") and not is_removal:
+            _put_recent(self._markers, name, version)
         if (node := self.named(name)) is not None:
-            is_edit_of_marker = node.is_directory and not (is_removal or node.is_stale) and node.identity
+            is_known_marker |= node.is_directory and not node.is_stale and node.identity != 0
             if version <= max(node.file.version, node.heard):
                 return
             node.heard = version
@@ -360,9 +365,9 @@ class NodeTable:
                 self.drop_entry(node)
             if is_removal and (node.is_directory or node.handles):
                 node.name_ticket = self.former_names.ticket()
-            if is_edit_of_marker:
-                return
-        self._remember_date(split(name)[0])
+        if is_known_marker and not is_removal:
+            return
+        _put_recent(self._directory_dates, split(name)[0], self._options.date_ns())
         for directory in self._ancestors(name):
             if version <= max(directory.entries_changed[0], directory.file.version):
                 return
@@ -386,6 +391,7 @@ class NodeTable:
     def doubt_all(self) -> None:
         """Make all nodes stale, and all answers in flight, because events may have been missed."""
         self.generation += 2
+        self._markers.clear()
         for node in self._by_number.values():
             if node.is_taken:  # Its pages are mapped, and fetching one in an outage would end the program with SIGBUS.
                 node.is_doubted = True
@@ -424,13 +430,6 @@ class NodeTable:
             self._recent, self._less_recent = {}, self._recent
             self.generation += 1
         self._recent[name] = max(version, self._recent.get(name) or self._less_recent.get(name, 0))
-
-    def _remember_date(self, directory: Name) -> None:
-        dates = self._directory_dates
-        dates.pop(directory, None)
-        dates[directory] = self._options.date_ns()
-        if len(dates) > _RECENT_NAMES:
-            del dates[next(iter(dates))]
 
     def _ancestors(self, name: Name) -> Iterator[Node]:
         while len(name) > len(self.root.name):
@@ -471,6 +470,14 @@ class NodeTable:
             del self._by_name[node.name]
         if self._by_identity.get(node.identity) is node:
             del self._by_identity[node.identity]
+
+
+def _put_recent(recent: dict[Name, int], name: Name, value: int) -> None:
+    """Set the value of a name, and forget the oldest name if there are too many."""
+    recent.pop(name, None)
+    recent[name] = value
+    if len(recent) > _RECENT_NAMES:
+        del recent[next(iter(recent))]
 
 
 def _inode_of(name: Name, file: File) -> int:

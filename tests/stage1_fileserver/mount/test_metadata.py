@@ -125,3 +125,22 @@ def test_a_mount_dates_changes_from_before_its_first_look(a: Path, client: Clien
     client.append(f"{folder}barrier", b"x")
     until(lambda: (a / "barrier").stat().st_size)  # The mount has had the earlier events too.
     assert (a / "inbox").stat().st_mtime_ns >= start_ns
+
+
+def test_only_making_or_removing_a_directory_dates_its_parent(a: Path, client: Client, folder: str) -> None:
+    def parent_times() -> tuple[int, int]:
+        size = (a / "barrier").stat().st_size
+        client.append(f"{folder}barrier", b"x")
+        until(lambda: (a / "barrier").stat().st_size > size)
+        return times_of(a / "parent")
+
+    (a / "barrier").touch()
+    for name in ("parent/", "parent/child/"):
+        client.write(folder + name, b"")
+    made = parent_times()
+    client.set_attributes(f"{folder}parent/child/", {"mtime": "1000"})
+    assert parent_times() == made
+    client.delete(f"{folder}parent/child/")
+    removed = parent_times()
+    client.write(f"{folder}parent/child/", b"")
+    assert made < removed < parent_times()

@@ -33,6 +33,8 @@ def tree(tmp_path: Path) -> Path:
         os.utime(path, ns=(0, 1_600_000_000_123_456_789 + number * 10**9))
     (root / "empty").mkdir(0o700)
     (root / "link").symlink_to("../outside")
+    for directory, _, _ in os.walk(root):  # rsync doesn't set a time that is right to the second already.
+        os.utime(directory, (0, 1_600_000_000))
     return root
 
 
