@@ -85,12 +85,10 @@ class Mount:
             self._connect(device, dispatcher)
             on_mounted(self._files.was_empty)
             await self._ending.wait()
-        if self._files.has_lost_writes:
-            if self._failure is not None:
-                self._options.report(self._failure)
-            raise LostWritesError("some writes couldn't be saved: check the files that are named above")
-        if self._failure is not None:
+        if self._failure is not None:  # This comes first, because systemd restarts a mount only after a failure.
             raise MountError(self._failure)
+        if self._files.has_lost_writes:
+            raise LostWritesError("some writes couldn't be saved: check the files that are named above")
 
     async def _drain(self, dispatcher: Dispatcher, operations: Operations) -> None:
         """Take the last writes from the kernel."""

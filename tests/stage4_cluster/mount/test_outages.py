@@ -13,6 +13,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
+from tests.support.clusters import ROOT
 from tests.support.mounts import (
     MakeMount,
     error_number,
@@ -22,7 +23,7 @@ from tests.support.mounts import (
     until,
     writer_of,
 )
-from tests.support.programs import invoke, one_line
+from tests.support.programs import children, invoke, one_line
 
 CALL = """
 import ctypes, fcntl, os, signal, sys
@@ -140,12 +141,19 @@ def test_writes_lost_at_the_end_give_status_5(cluster: testing.Cluster, make_mou
     assert "file: changes were not saved" in mount.errors()
 
 
-def test_unmounting_after_an_outage_has_cost_writes_gives_status_5(
-    cluster: testing.Cluster, make_mount: MakeMount
+@pytest.mark.parametrize(("is_unmounted", "status"), [(True, 5), (False, 2)])
+def test_after_lost_writes_systemd_can_tell_an_unmount_from_a_failure(
+    cluster: testing.Cluster, make_mount: MakeMount, is_unmounted: bool, status: int
 ) -> None:
     mount = make_mount(options=("--timeout", "2")).ready()
     with writer_of(mount.path / "file") as run:  # The process exits without looking at the result of a close.
         cluster.kill()
         run("os.write(file, b'new')")
-    subprocess.run(["fusermount3", "-u", "-z", mount.path], check=True)
-    assert mount.exit_status() == 5
+    if is_unmounted:
+        subprocess.run(["fusermount3", "-u", "-z", mount.path], check=True)
+    else:
+        os.kill(*children(mount.process.pid), signal.SIGKILL)
+    assert mount.exit_status() == status
+    assert "file: changes were not saved" in mount.errors()
+    unit = (ROOT / "deploy/systemd/quintet-mount@.service").read_text().splitlines()
+    assert (f"RestartPreventExitStatus={status}" in unit) == is_unmounted
