@@ -44,9 +44,7 @@ from fileserver.model.rule_set import RuleSet, skipped_between
 from fileserver.model.versions import (
     BLOBS_SINCE,
     REAL_FILES_SINCE,
-    SEPARATE_LARGE_SINCE,
     STAGING_DEADLINES_SINCE,
-    SUBSCRIPTIONS_SINCE,
     UNUSED_BYTES_COUNT_SINCE,
     VERSION_4,
 )
@@ -56,7 +54,7 @@ from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
-from fileserver.store.tables.files.stored_file import NO_FILE, size_in
+from fileserver.store.tables.files.stored_file import as_file, size_in
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import last_skipped_version
@@ -168,12 +166,7 @@ class Store(State):
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""
         self.cluster_version = cluster_version
-        if cluster_version >= SUBSCRIPTIONS_SINCE:
-            self.history.record_transactions()
-        if cluster_version >= REAL_FILES_SINCE:
-            self.history.keep_replaced()
-        if cluster_version >= SEPARATE_LARGE_SINCE:
-            self.history.separate_large(lambda name: self.table.files.get(name, NO_FILE)[0])
+        self.history.replaced.records_details = cluster_version >= VERSION_4
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:
@@ -194,8 +187,7 @@ class Store(State):
             is_large = size_in(self.table.files[name]) > PIECE_BYTES
             if is_large:
                 self.table.seal(name, self.sealer.seal)
-                version, _, _, content, _, _ = self.table.files[name]
-                self.history.share_content(name, version, content)
+                self.history.share_content(name, as_file(self.table.files[name]).content)
             if is_large or count % _SEARCHED_AT_ONCE == 0:
                 yield
 

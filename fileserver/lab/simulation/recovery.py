@@ -29,7 +29,8 @@ from fileserver.model.files import attributes_bytes
 from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RULES, USERS
 from fileserver.store.store import Store
 from fileserver.store.tables.files.stored_file import StoredFile, as_file
-from fileserver.store.tables.history.history import CHANGE_BYTES, EDITED_SHARE
+from fileserver.store.tables.history.history import EDITED_SHARE
+from fileserver.store.tables.history.slots import CHANGE_BYTES
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from raftnode.storage.errors import EntriesGone, LogCorrupt
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
@@ -236,11 +237,11 @@ class _Recovery:
         for row in server.store.kept.index.all_rows():
             needed_bytes += ROW_BYTES_MAX + len(row.name) + attributes_bytes(row.attributes) + size_of(row.content)
         history = server.store.history
-        needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
-        needed_bytes += min(history.runs.large_bytes, history.limit_bytes)
-        needed_bytes += min(history.runs.edited_bytes, history.limit_bytes // EDITED_SHARE)
+        needed_bytes += history.small_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
+        needed_bytes += min(history.lineages.large_bytes, history.limit_bytes)
+        needed_bytes += min(history.lineages.edited_bytes, history.limit_bytes // EDITED_SHARE)
         # Replaced content may be older than the history, and has a budget of its own.
-        needed_bytes += min(history.replaced_bytes, history.limit_bytes + history.kept_bytes)
+        needed_bytes += min(history.replaced.size_bytes, history.limit_bytes + history.small_bytes)
         if state_bytes > needed_bytes:
             return f"server {server.server_id} keeps {state_bytes} bytes for files of {needed_bytes} bytes"
         names = server.disk.names(server.directory)

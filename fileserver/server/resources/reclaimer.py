@@ -111,7 +111,7 @@ class Reclaimer:
             small_bytes += self._store.history.deleted_bytes(first_version)
             if first_version % _SEARCHED_AT_ONCE == 0:
                 await self._runtime.sleep(0)
-        if small_bytes >= max(self._store.history.runs.large_bytes, SMALL_BYTES_MIN):
+        if small_bytes >= max(self._store.history.lineages.large_bytes, SMALL_BYTES_MIN):
             for start in range(first_version, last_version + 1, _SEARCHED_AT_ONCE):
                 await self._execute(ForgetDeleted(start, min(start + _SEARCHED_AT_ONCE - 1, last_version)))
 

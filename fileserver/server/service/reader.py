@@ -163,6 +163,8 @@ class Reader:
                 file = kept
             elif not history.has_content(version):
                 cost = changes // _VERSIONS_SEARCHED_PER_COST
+            elif not isinstance(query, Read):  # The details are with a later change.
+                cost = (history.next_version - version) // _VERSIONS_SEARCHED_PER_COST
         if file is not None and not isinstance(query, Info):
             cost += len(pieces_of(file.content)) // _PIECES_SEARCHED_PER_COST
         return cost
@@ -223,8 +225,11 @@ class Reader:
         return self._links.sign(query, found.file, self._access.user_of(caller))
 
     def _dated(self, name: Name, file: File) -> File:
-        """Give a file from before dates the date of the upgrade. The history doesn't know any dates."""
-        return file if file.modified_us or self._past.version(name, file.version) is None else self._store.dated(file)
+        """Complete a version that only the history has. A file from before dates gets the date of the upgrade."""
+        if file.modified_us:
+            return file
+        is_recent = self._past.version(name, file.version) is None
+        return self._store.history.with_details(name, file) if is_recent else self._store.dated(file)
 
     def _find_version(self, caller: Caller, query: FindVersion) -> FoundVersion | Error | None:
         if not query.name.startswith(self._access.rights(caller).read):  # The versions of public files are private.
@@ -309,8 +314,7 @@ class Reader:
 
     def _describe_replaced(self, caller: Caller, name: Name) -> Details | Error | None:
         # No file has version 0, but the permission is checked all the same.
-        found = self.read(caller, name, self._store.history.replaced_version(name), "info")
-        return Details(name, found.file, found.clock_us) if isinstance(found, Contents) else found
+        return self._describe(caller, name, self._store.history.replaced_version(name))
 
     def _read_entry(self, caller: Caller, version: int) -> Entry | Error:
         event = IMPORTING if self._store.unfinished_import is not None else self._event(version)
@@ -325,7 +329,7 @@ class Reader:
             return NOT_FOUND
         if version < history.first_with_content:
             return Gone(history.first_with_content)
-        event = next(history.changes(version, version + 1))
+        event = history.change(version)
         return Gone(version + 1) if event.content is None or self._store.is_purged(event.name, version) else event
 
     # Administration

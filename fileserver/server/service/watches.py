@@ -222,9 +222,7 @@ class Watches:
         return max(watch.next_version - 1, self._indexed_version if watch.has_everything else 0)
 
     def _end_of(self, version: int) -> int:
-        transactions = self._store.history.transactions
-        assert transactions is not None, "only the replay of an old log records no transactions"
-        return transactions.end_of(version)
+        return self._store.history.transactions.end_of(version)
 
     def _oldest(self, with_content: bool) -> int:
         history = self._store.history

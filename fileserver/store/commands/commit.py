@@ -26,7 +26,7 @@ WRITE: Final = EventKind.WRITE
 APPEND: Final = EventKind.APPEND
 DELETE: Final = EventKind.DELETE
 _Moved: TypeAlias = dict[tuple[Name, int], int | None]
-"""For each name and version whose content moves, the content's run in the history, once it has one."""
+"""For each name and version whose content moves, the content's lineage in the history, once it has one."""
 
 
 @attrs.define
@@ -172,11 +172,11 @@ class Commit:
         """Change the history and the table, without checking quotas or keeping versions."""
         state = self._state
         history, table = state.history, state.table
-        if effects[-1].version > state.version + 1 and history.transactions is not None:
+        if effects[-1].version > state.version + 1:
             history.transactions.add(state.version + 1, effects[-1].version)
         moved: _Moved = {}
         for effect in effects:
-            if effect.source and effect.source.is_moved and history.runs.separates_large:
+            if effect.source and effect.source.is_moved:
                 moved[effect.source.name, effect.source.file.version] = None
         for effect in effects:
             if effect.kind is not None:
@@ -192,27 +192,27 @@ class Commit:
     def _add_to_history(self, effect: Effect, moved: _Moved) -> None:
         name, old, new, source = effect.name, effect.old, effect.new, effect.source
         history, clock_us = self._state.history, self._state.clock_us
-        old_run = self._run_of(name, old, moved) if moved and old else 0
-        new_run = self._run_of(source.name, source.file, moved) if source and source.is_moved else 0
+        old_lineage = self._lineage_of(name, old, moved) if moved and old else 0
+        new_lineage = self._lineage_of(source.name, source.file, moved) if source and source.is_moved else 0
         if new and effect.kind is APPEND:
-            history.add_append(name, new, old.size if old else 0, clock_us, self._client)
+            history.add_append(name, old, new, clock_us, self._client)
         elif old and new and effect.edited and effect.edited != (0, old.size):
             history.add_edit(name, old, new, _own_bytes(effect, *effect.edited), clock_us, self._client)
         else:
             if old is not None:
-                history.add_replaced(name, old, old_run)
+                history.add_replaced(name, old, old_lineage)
             if new is None:
                 history.add_removal(DELETE, name, clock_us, self._client)
-            elif source and history.runs.separates_large:
-                history.add_link(name, new, clock_us, self._client, new_run)
+            elif source:
+                history.add_link(name, new, clock_us, self._client, new_lineage)
             else:
                 history.add_write(name, new, clock_us, self._client)
 
-    def _run_of(self, name: Name, file: File, moved: _Moved) -> int:
+    def _lineage_of(self, name: Name, file: File, moved: _Moved) -> int:
         # A rename by prefix may replace a file before or after it has written its content elsewhere.
-        if (run := moved.get((name, file.version), 0)) is None:
-            run = moved[name, file.version] = self._state.history.detach(name, file)
-        return run
+        if (lineage := moved.get((name, file.version), 0)) is None:
+            lineage = moved[name, file.version] = self._state.history.detach(name, file)
+        return lineage
 
 
 def _unused_in(layout: Layout | None) -> int:

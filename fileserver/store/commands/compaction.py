@@ -108,5 +108,5 @@ def compact(command: Compact, state: State) -> None:
     state.table.put(name, file._replace(content=new.content))
     state.table.set_layout(name, new)
     freed_bytes = end - start + old.freed_by(new)
-    state.history.note_compacted(name, new.content, freed_bytes)
-    state.kept.note_compacted(name, file.version, new.content, freed_bytes)
+    state.history.share_content(name, new.content, freed_bytes)
+    state.kept.share_content(name, file.version, new.content, freed_bytes)

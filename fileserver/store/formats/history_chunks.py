@@ -3,49 +3,46 @@
 Theory of operation
     The chunks are CBOR arrays like all others:
 
-    ===========  =====================================================================================================
-    ``HISTORY``  next version, first version, first version with content, number of runs; since cluster version 2
-                 also the number of transactions and the size of the replaced content; since version 3 also the
-                 number of the last run, and how many changes have replaced content that is in a run
-    ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
-                 content is in the pieces before, and an edited run also has its successor and its cost
-    ``CHANGES``  rows of the history (`Row`). A row of writes lacks its deadlines
-                 and clients if both are empty
-    ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
-    ``SPANS``    the first and last versions of transactions, in turn
-    ``IN_RUNS``  for each change whose replaced content is in a run: its version, the run and the size, in turn
-    ===========  =====================================================================================================
+    ====================  ============================================================================================
+    ``HISTORY``           the fields of `_Head`
+    ``SPANS``             the first and last versions of transactions, in turn
+    ``IN_LINEAGES``       for each change whose replaced content is in a lineage: its version, the lineage and the size
+    ``LINEAGE``           number, start, end and last version of an ended lineage, whose content is in the pieces
+                          before. An edited lineage also has its successor and its cost
+    ``CURRENT_LINEAGES``  the lineages that files still have: the names, and the same four fields as columns
+    ``WRITES``            slots. A `WriteRun` has its fields in order. `OneChange` has kind, name, content or lineage,
+                          start, end, deadline, clock and client. Earlier releases also wrote slots as ``CHANGES``
+    ``REPLACED``          for consecutive changes of one slot: the first change, and a column for each field of
+                          `Replaced`. Dates and attributes are left out if there are none
+    ====================  ============================================================================================
 
-    Since cluster version 3, the runs that files still have are in ``CURRENT_RUNS`` instead: the names (array), and
-    the other fields of a ``RUN`` (columns).
-
-    ``REPLACED`` comes last. Each row has the version of a change, the versions that it and the next changes of the same
-    row of the history have replaced, and their content, or null where the history has that already.
-
-    What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
-    pieces is in the chunks before; its row is the first of a chunk and has `IN_PIECES`.
+    Content isn't repeated. A slot has `SHARED` instead of content that a file still has, and ``REPLACED`` has null
+    instead of content that a slot has.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
-from itertools import chain, count, groupby, islice, pairwise
-from typing import Any, Final, NamedTuple, cast
+from collections.abc import Container, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain, groupby, islice, pairwise
+from typing import Any, Final, NamedTuple
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES, Content, Rope, pieces_of, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.events import EventKind
+from fileserver.model.files import File, Name
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
-    CURRENT_RUNS,
+    CURRENT_LINEAGES,
     HISTORY,
+    IN_LINEAGES,
     IN_PIECES,
-    IN_RUNS,
+    LINEAGE,
+    PURGED,
     REPLACED,
-    RUN,
     SHARED,
     SPANS,
     WRITES,
@@ -53,238 +50,291 @@ from fileserver.store.formats.snapshot_chunks import (
     piece_chunks,
     require_numbers,
 )
-from fileserver.store.tables.files.stored_file import StoredFile
-from fileserver.store.tables.history.history import WRITES_FIELDS, History, Row
-from fileserver.store.tables.history.runs import Run, RunTable
-from fileserver.store.tables.history.transaction_spans import TransactionSpans
+from fileserver.store.state import State
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.lineages import Lineage, LineageTable
+from fileserver.store.tables.history.replaced import Replaced, unpack_attributes
+from fileserver.store.tables.history.slots import OneChange, Slot, WriteRun
 
-RUN_FIELDS: Final = 4
-"""The number of fields of a ``RUN``, without the name."""
 _BOUNDS_PER_CHUNK: Final = 4096
-_IN_RUNS_PER_CHUNK: Final = 1024
-_RUNS_PER_CHUNK: Final = 64
+_IN_LINEAGES_PER_CHUNK: Final = 1024
+_LINEAGES_PER_CHUNK: Final = 64
 """Few enough for the longest names."""
-_ROW_BYTES: Final = 60
+_CHANGE_BYTES: Final = 60
 """The most that a change takes besides its name and content."""
+_NO_CONTENT: Final = -3
+"""Stands for the replaced content of an append."""
+
+
+class _Head(NamedTuple):
+    """The bounds of a history, and the totals that reveal whether it is complete. Older releases wrote fewer."""
+
+    next_version: int
+    first_version: int
+    first_with_content: int
+    lineages: int
+    transactions: int | None = None
+    replaced_bytes: int = 0
+    last_lineage: int = 0
+    in_lineages: int = 0
 
 
 def history_chunks(history: History, current_versions: Container[int], writer: PieceWriter) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
-    head = HISTORY, history.next_version, history.first_version, history.first_with_content, len(history.runs.by_number)
-    if history.transactions is None:
-        yield cbor2.dumps(head)
-    else:
-        bounds = history.transactions.bounds
-        newest = (history.runs.last_number, len(history.replaced_runs)) if history.runs.separates_large else ()
-        yield cbor2.dumps((*head, len(bounds) // 2, history.replaced_bytes, *newest))
-        for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
-            yield cbor2.dumps((SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
-    in_runs = ((change, *place) for change, place in history.replaced_runs.items())
-    while some := [*islice(in_runs, _IN_RUNS_PER_CHUNK)]:
-        yield cbor2.dumps((IN_RUNS, *chain.from_iterable(some)))
-    yield from _run_chunks(history.runs, writer)
-    rows: list[Sequence[Any]] = []
-    chunk_bytes = 0
-    for version, row in history.numbered_rows():
-        encoded, size_bytes, pieces = _encode_row(version, row, current_versions)
-        if rows and (pieces or chunk_bytes + size_bytes > PIECE_BYTES):
-            yield _rows_chunk(rows)
-            rows, chunk_bytes = [], 0
-        yield from piece_chunks(pieces, writer)
-        rows.append(encoded)
-        chunk_bytes += size_bytes
-    if rows:
-        yield _rows_chunk(rows)
+    lineages, replaced, bounds = history.lineages, history.replaced, history.transactions.bounds
+    versions = history.next_version, history.first_version, history.first_with_content
+    totals = len(lineages.by_number), len(bounds) // 2, replaced.size_bytes
+    yield cbor2.dumps((HISTORY, *_Head(*versions, *totals, lineages.last_number, len(replaced.in_lineages))))
+    for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
+        yield cbor2.dumps((SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
+    in_lineages = ((change, *place) for change, place in replaced.in_lineages.items())
+    while some := [*islice(in_lineages, _IN_LINEAGES_PER_CHUNK)]:
+        yield cbor2.dumps((IN_LINEAGES, *chain.from_iterable(some)))
+    yield from _lineage_chunks(lineages, writer)
+    yield from _slot_chunks(history, current_versions)
     yield from _replaced_chunks(history, writer)
 
 
-def _run_chunks(runs: RunTable, writer: PieceWriter) -> Iterator[bytes]:
-    for is_current, group in groupby(runs.by_number.items(), lambda item: item[1].name is not None):
-        if is_current and runs.separates_large:
-            while some := [*islice(group, _RUNS_PER_CHUNK)]:
-                numbers, some_runs = zip(*some, strict=True)
-                _, *columns, names, _, _ = zip(*some_runs, strict=True)
-                yield cbor2.dumps((CURRENT_RUNS, names, *map(pack_numbers, (numbers, *columns))))
-            continue
-        for number, run in group:
-            if not is_current:
-                yield from piece_chunks(pieces_of(run.content) if run.content else (), writer)
-            optional = (run.name,) if is_current else (run.successor, run.own_bytes) if run.successor else ()
-            yield cbor2.dumps((RUN, number, run.start, run.end, run.last_version, *optional))
+def _lineage_chunks(lineages: LineageTable, writer: PieceWriter) -> Iterator[bytes]:
+    for is_current, group in groupby(lineages.by_number.items(), lambda item: item[1].name is not None):
+        if is_current:
+            current = ((each.name, number, each.start, each.end, each.last_version) for number, each in group)
+            while some := [*islice(current, _LINEAGES_PER_CHUNK)]:
+                names, *columns = zip(*some, strict=True)
+                yield cbor2.dumps((CURRENT_LINEAGES, names, *map(pack_numbers, columns)))
+        else:
+            for number, ended in group:
+                yield from piece_chunks(pieces_of(ended.content) if ended.content else (), writer)
+                edited = (ended.successor, ended.own_bytes) if ended.successor else ()
+                yield cbor2.dumps((LINEAGE, number, ended.start, ended.end, ended.last_version, *edited))
 
 
-def load_current_runs(history: History, fields: Sequence[Any], files: Mapping[bytes, StoredFile]) -> None:
-    """Add the runs of a ``CURRENT_RUNS`` to a history."""
-    names, *columns = fields
-    runs = history.runs
-    for name, number, start, end, last_version in zip(
-        names, *(unpack_numbers(column, len(names)) for column in columns), strict=True
-    ):
-        _, _, size, content, _, _ = files[name]
-        if size != end or not number or number in runs.by_number:
-            raise BadSnapshot("a run has another size than its file, or no number of its own")
-        runs.add(Run(content, start, end, last_version, name), number)
+def _slot_chunks(history: History, current_versions: Container[int]) -> Iterator[bytes]:
+    slots: list[Sequence[Any]] = []
+    chunk_bytes = 0
+    for versions, slot in history.slots():
+        fields, size_bytes = _encode_slot(versions, slot, current_versions)
+        if slots and chunk_bytes + size_bytes > PIECE_BYTES:
+            yield cbor2.dumps((WRITES, *slots))
+            slots, chunk_bytes = [], 0
+        slots.append(fields)
+        chunk_bytes += size_bytes
+    if slots:
+        yield cbor2.dumps((WRITES, *slots))
+
+
+def _encode_slot(versions: range, slot: Slot, current_versions: Container[int]) -> tuple[Sequence[Any], int]:
+    """Return a slot as it goes into a chunk, and its size."""
+    if isinstance(slot, WriteRun):
+        names, contents, sizes, *others = slot
+        shared = contents and [
+            SHARED if version in current_versions else each for version, each in zip(versions, contents, strict=True)
+        ]
+        size_bytes = sum(sizes) + sum(map(len, names + slot.clients)) + _CHANGE_BYTES * len(names)
+        return (names, shared, sizes, *others), size_bytes
+    is_shared = slot.content is not None and versions.start in current_versions
+    content = SHARED if is_shared else slot.lineage or slot.content
+    size_bytes = len(slot.name) + _CHANGE_BYTES + (len(content) if isinstance(content, bytes) else 0)
+    fields = slot.kind, slot.name, content, slot.start, slot.end, slot.deadline_us, slot.clock_us, slot.client
+    return fields, size_bytes
 
 
 def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
-    rows: list[tuple[int, list[int], list[Any]]] = []
+    by_first: dict[int, list[tuple[int, Any, int, bytes]]] = {}
     chunk_bytes = 0
-    for first, versions, contents in history.replaced_rows():
-        for change, version, content in zip(count(first), versions, contents):
-            is_stored = not content or history.content(version) != content
-            size_bytes = _ROW_BYTES + (size_of(content) if is_stored else 0)
-            if rows and (chunk_bytes + size_bytes > PIECE_BYTES or (is_stored and isinstance(content, tuple))):
-                yield cbor2.dumps((REPLACED, *rows))
-                rows, chunk_bytes = [], 0
-            if change == first or not rows:
-                rows.append((change, [], []))
-            rows[-1][1].append(version)
+    for changes, _ in history.slots():
+        first = changes.start
+        for change in changes if first >= history.first_with_content else ():
+            version, content, modified_us, packed = history.replaced[change]
+            is_shared = bool(content) and history.content(version) == content
+            size_bytes = _CHANGE_BYTES + len(packed) + (0 if is_shared else len(content or b""))
+            if chunk_bytes and chunk_bytes + size_bytes > PIECE_BYTES:
+                yield _replaced_chunk(by_first)  # It may be empty, so that a long search doesn't block the server.
+                by_first, chunk_bytes, first = {}, 0, change
             chunk_bytes += size_bytes
-            if not is_stored:
-                rows[-1][2].append(None)
-            elif isinstance(content, tuple):
-                yield from piece_chunks(content, writer)
-                rows[-1][2].append(IN_PIECES)
-            else:
-                rows[-1][2].extend(writer.encode([content]))
-    if rows:
-        yield cbor2.dumps((REPLACED, *rows))
+            if version or content is not None:
+                field = _NO_CONTENT if content is None else None if is_shared else writer.encode([content])[0]
+                by_first.setdefault(first, []).append((version, field, modified_us, packed))
+    if by_first:
+        yield _replaced_chunk(by_first)
 
 
-def load_replaced(
-    history: History, fields: Sequence[Any], reader: PieceReader, take_pieces: Callable[[], Content]
-) -> None:
-    """Add the rows of a ``REPLACED`` to a history."""
-    if not history.keeps_replaced:
-        raise BadSnapshot("a history of cluster version 1 has replaced content")
-    for change, versions, encoded in fields:
-        require_numbers(change, *versions)
-        contents: tuple[Any, ...] = tuple(
-            history.content(version) if field is None else take_pieces() if field == IN_PIECES else field
-            for version, field in zip(versions, reader.decode(encoded), strict=True)
-        )
-        if not set(map(type, contents)) <= {bytes, tuple}:
-            raise BadSnapshot("a row of replaced content is damaged")
-        history.load_replaced(change, versions, contents)
+def _replaced_chunk(by_first: dict[int, list[tuple[int, Any, int, bytes]]]) -> bytes:
+    groups = []
+    for first, replaced in by_first.items():
+        versions, contents, dates, attributes = zip(*replaced, strict=True)
+        details = (dates, attributes) if any(dates) or any(attributes) else ()
+        groups.append((first, versions, contents, *details))
+    return cbor2.dumps((REPLACED, *groups))
 
 
-def _rows_chunk(rows: Sequence[Sequence[Any]]) -> bytes:
-    return cbor2.dumps((WRITES if WRITES_FIELDS in map(len, rows) else CHANGES, *rows))
+class HistoryRestore:
+    """Loads a history. Its methods can raise TypeError, ValueError and LookupError as well as BadSnapshot.
 
+    Releases before 0.4.0 had large content in slots and among the replaced content. It gets lineages here.
+    """
 
-def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tuple[Sequence[Any], int, Rope]:
-    """Return a row as it goes into a chunk, its size, and the pieces that have to come before it."""
-    if len(row) == WRITES_FIELDS:
-        names, contents, sizes, clock_us, deadlines, clients = row
-        if contents is not None:
-            contents = tuple(
-                SHARED if version + place in current_versions else content  # type: ignore[misc]
-                for place, content in enumerate(contents)
-            )
-        size_bytes = sum(sizes) + sum(map(len, names + clients)) + _ROW_BYTES * len(names)
-        optional = (deadlines, clients) if deadlines or clients else ()
-        return (names, contents, sizes, clock_us, *optional), size_bytes, ()
-    what, name, content, *others = row
-    pieces: Rope = ()
-    field: Any = content
-    if not isinstance(content, int | None):
-        if version in current_versions:
-            field = SHARED
-        elif isinstance(content, tuple):
-            field, pieces = IN_PIECES, content
-    size_bytes = len(field) if isinstance(field, bytes) else 0
-    return (what, name, field, *others), len(name) + size_bytes + _ROW_BYTES, pieces
+    def __init__(self, state: State, reader: PieceReader, fields: Sequence[Any]) -> None:
+        """Begin with the fields of the ``HISTORY``, after the files have been loaded."""
+        require_numbers(*fields)
+        self._history, self._table, self._reader = state.history, state.table, reader
+        self._head = head = _Head(*fields)
+        self._lineages = self._replaced_bytes = self._in_lineages = self._last_change = 0
+        if not 0 < head.first_version <= head.first_with_content <= head.next_version:
+            raise BadSnapshot("the versions of the history are out of order")
+        self._history.begin_loading(head.first_version, head.first_with_content)
+        self._history.lineages.last_number = head.last_lineage
+        # Release 0.2.0 left changes behind when history_bytes became 0.
+        self._is_stale = head.transactions is None and head.first_version == head.next_version
 
+    def read(self, kind: int, fields: Sequence[Any]) -> None:
+        """Load a chunk whose kind is among `READERS`."""
+        if self._is_stale:
+            self._reader.take_rope()
+        else:
+            self.READERS[kind](self, fields)
 
-class HistoryTotals(NamedTuple):
-    """What reveals whether the history in a snapshot is complete."""
+    def finish(self) -> None:
+        """Check that all chunks were there."""
+        history, head = self._history, self._head
+        spans = len(history.transactions.bounds) // 2
+        found = history.next_version, self._lineages, spans, self._replaced_bytes, self._in_lineages
+        announced = head.next_version, head.lineages, head.transactions or 0, head.replaced_bytes, head.in_lineages
+        if found != announced and not self._is_stale:
+            raise BadSnapshot("the history is incomplete")
+        if head.transactions is None:  # Release 0.2.0 recorded none. One span may join some, but splits none.
+            history.transactions.add(head.first_version, head.next_version - 1)
 
-    runs: int = 0
-    transactions: int = 0
-    replaced_bytes: int = 0
-    replaced_runs: int = 0
+    def _read_spans(self, fields: Sequence[Any]) -> None:
+        bounds = self._history.transactions.bounds
+        require_numbers(*fields)
+        if not self._head.transactions or len(fields) % 2:
+            raise BadSnapshot("the history has unexpected or incomplete transactions")
+        if any(a >= b for a, b in pairwise((*bounds[-1:], *fields, self._head.next_version))):
+            raise BadSnapshot("the transactions of the history are out of order")
+        bounds.extend(fields)
 
-    @classmethod
-    def of(cls, history: History) -> HistoryTotals:
-        """Count what has been loaded."""
-        transactions = len(history.transactions.bounds) // 2 if history.transactions else 0
-        return cls(len(history.runs.by_number), transactions, history.replaced_bytes, len(history.replaced_runs))
+    def _read_in_lineages(self, fields: Sequence[Any]) -> None:
+        require_numbers(*fields)
+        for change, lineage, size in zip(fields[::3], fields[1::3], fields[2::3], strict=True):
+            self._history.replaced.in_lineages[change] = lineage, size
+            self._in_lineages += 1
 
+    def _read_lineage(self, fields: Sequence[Any]) -> None:
+        if isinstance(fields[-1], bytes):  # Before release 0.4.0, a current lineage ended with its name.
+            self._add_lineage(fields[-1], fields[:-1])
+        else:
+            self._add_lineage(None, fields)
 
-def begin_history(history: History, fields: Sequence[Any]) -> HistoryTotals:
-    """Decode a ``HISTORY`` for a new history, and return what is to come."""
-    next_version, first_version, first_with_content, runs, *optional = fields
-    transactions, replaced_bytes, *newest = optional or (0, 0)
-    last_run, replaced_runs = newest or (0, 0)
-    require_numbers(*fields)
-    if not 0 < first_version <= first_with_content <= next_version:
-        raise BadSnapshot("the versions of the history are out of order")
-    history.begin_loading(next_version, first_version, first_with_content)
-    history.runs = RunTable(bool(newest), last_run)
-    if optional:
-        history.transactions, history.keeps_replaced = TransactionSpans(), True
-    return HistoryTotals(runs, transactions, replaced_bytes, replaced_runs)
+    def _read_current_lineages(self, fields: Sequence[Any]) -> None:
+        names, *columns = fields
+        for name, *numbers in zip(names, *(unpack_numbers(column, len(names)) for column in columns), strict=True):
+            self._add_lineage(name, numbers)
 
+    def _add_lineage(self, name: Name | None, numbers: Sequence[int]) -> None:
+        require_numbers(*numbers)
+        number, start, end, last_version, *edited = numbers
+        content = self._take_pieces() if name is None else self._file(name).content
+        lineage, lineages = Lineage(content, start, end, last_version, name, *edited), self._history.lineages
+        _check_content(content, end)
+        if not number or number in lineages.by_number or lineage.successor in lineages.predecessors:
+            raise BadSnapshot("a lineage has no number of its own")
+        lineages.add(lineage, number)
+        self._lineages += 1
 
-def load_replaced_runs(history: History, fields: Sequence[Any]) -> None:
-    """Add the changes of an ``IN_RUNS`` to a history."""
-    require_numbers(*fields)
-    if fields[0] in history.replaced_runs:
-        raise BadSnapshot("replaced content is there twice")
-    history.replaced_runs.update(zip(fields[::3], zip(fields[1::3], fields[2::3], strict=True), strict=True))
+    def _read_slots(self, fields: Sequence[Any]) -> None:
+        for slot in fields:
+            is_run = isinstance(slot[0], list)
+            self._history.load(self._decode_run(WriteRun(*slot)) if is_run else self._decode_change(slot))
 
-
-def load_spans(history: History, fields: Sequence[Any]) -> None:
-    """Add the transactions of a ``SPANS`` to a history."""
-    spans = history.transactions
-    require_numbers(*fields)
-    if spans is None or len(fields) % 2:
-        raise BadSnapshot("the history has unexpected or incomplete transactions")
-    if any(a >= b for a, b in pairwise((*spans.bounds[-1:], *fields, history.next_version))):
-        raise BadSnapshot("the transactions of the history are out of order")
-    spans.bounds.extend(fields)
-
-
-def decode_run(fields: Sequence[Any], content: Content, name: bytes | None) -> tuple[int, Run]:
-    """Decode the numbers of a ``RUN``."""
-    require_numbers(*fields)
-    number, start, end, last_version, *edited = fields
-    return number, Run(content, start, end, last_version, name, *edited)
-
-
-def decode_row(
-    fields: Sequence[Any], content_of_file: Callable[[bytes], Content], take_pieces: Callable[[], Content]
-) -> Row:
-    """Decode a row of a ``CHANGES``. Can raise TypeError, ValueError and LookupError as well as BadSnapshot."""
-    if len(fields) <= WRITES_FIELDS:
-        names, contents, sizes, clock_us, *optional = fields
-        deadlines, clients = optional or ((), ())
+    def _decode_run(self, encoded: Sequence[Any]) -> WriteRun:
+        names, contents, sizes, clock_us, deadlines, clients = encoded
         require_numbers(*sizes, clock_us, *deadlines)
         lengths = {len(names), len(sizes), len(deadlines or names), len(clients or names)}
         if {*map(type, names), *map(type, clients)} != {bytes} or len(lengths) > 1:
-            raise BadSnapshot("the columns of a row of writes are damaged")
+            raise BadSnapshot("the columns of a run of writes are damaged")
         if contents is not None:
-            whole = [
-                content_of_file(name) if content == SHARED else content
-                for name, content in zip(names, contents, strict=True)
-            ]
+            whole = [self._file(name).content if it == SHARED else it for name, it in zip(names, contents, strict=True)]
             for content, size in zip(whole, sizes, strict=True):
-                if content is not None:
-                    _check_content(content, size)
-            # Release 0.4.0 let a row share the content of a compacted file, but such a row can't hold blobs.
+                _check_content(content, size)
+            # Release 0.4.0 let a run share the content of a compacted file, but a run can't hold blobs.
             contents = tuple([None if type(each) is tuple else each for each in whole])
-        return tuple(names), contents, tuple(sizes), clock_us, tuple(deadlines), tuple(clients)
-    what, name, content, start, end, deadline_us, clock_us, client = fields
-    require_numbers(what, start, end, deadline_us, clock_us)
-    if type(name) is not bytes or type(client) is not bytes:
-        raise BadSnapshot("a name in the history is not a byte string")
-    if type(content) is int and content in (SHARED, IN_PIECES):
-        content = content_of_file(name) if content == SHARED else take_pieces()
-    if not isinstance(content, int | None):
+        return WriteRun(tuple(names), contents, tuple(sizes), clock_us, tuple(deadlines), tuple(clients))
+
+    def _decode_change(self, fields: Sequence[Any]) -> OneChange:
+        kind, name, field, start, end, deadline_us, clock_us, client = fields
+        require_numbers(kind, start, end, deadline_us, clock_us)
+        if type(name) is not bytes or type(client) is not bytes:
+            raise BadSnapshot("a name in the history is not a byte string")
+        lineages, lineage = self._history.lineages, 0
+        content = self._file(name).content if field == SHARED else self._take_pieces() if field == IN_PIECES else field
+        if type(content) is int and 0 < content <= lineages.last_number:
+            content, lineage = None, content
         _check_content(content, end - start)
-    return int(EventKind(what)), name, cast("Content | int | None", content), start, end, deadline_us, clock_us, client
+        if type(content) is tuple:
+            owner = name if field == SHARED and name not in lineages.current else None
+            content, lineage = None, lineages.add(Lineage(content, end, end, self._history.next_version, owner))
+        return OneChange(name, int(EventKind(kind)), clock_us, client, deadline_us, start, end, content, lineage)
+
+    def _read_replaced(self, fields: Sequence[Any]) -> None:
+        history = self._history
+        for first, versions, encoded, *details in fields:
+            dates, attributes = details or ([0] * len(versions), [b""] * len(versions))
+            require_numbers(first, *versions, *dates)
+            if not versions or first < history.first_with_content or first <= self._last_change:
+                raise BadSnapshot("replaced content doesn't match a change of the history")
+            columns = zip(versions, self._reader.decode(encoded), dates, attributes, strict=True)
+            for change, (version, field, modified_us, packed) in enumerate(columns, first):
+                _check_attributes(packed)
+                content = None if field == _NO_CONTENT else self._replaced_content(change, version, field)
+                history.replaced[change] = Replaced(version, content, modified_us, packed)
+                self._replaced_bytes += len(packed)
+                self._last_change = change
+
+    def _replaced_content(self, change: int, version: int, field: Any) -> bytes:
+        history, lineages = self._history, self._history.lineages
+        content = history.content(version) if field is None else self._take_pieces() if field == IN_PIECES else field
+        if not isinstance(content, bytes | tuple):
+            raise BadSnapshot("replaced content is damaged")
+        self._replaced_bytes += (size := size_of(content))
+        if isinstance(content, bytes):
+            return content
+        number = history.lineage_of(version) or lineages.add(Lineage(content, size, size, change, None))
+        lineages.replace(number, lineages.by_number[number]._replace(last_version=change))
+        history.replaced.in_lineages[change] = number, size
+        return b""
+
+    def _read_purged(self, fields: Sequence[Any]) -> None:
+        require_numbers(*chain(*fields))
+        self._history.purged.update(fields)
+
+    def _file(self, name: Name) -> File:
+        if (file := self._table.get(name)) is None:
+            raise BadSnapshot("the history refers to a file that doesn't exist")
+        return file
+
+    def _take_pieces(self) -> Content:
+        return content_of(self._reader.take_rope())
+
+    READERS: Final = {
+        SPANS: _read_spans,
+        IN_LINEAGES: _read_in_lineages,
+        LINEAGE: _read_lineage,
+        CURRENT_LINEAGES: _read_current_lineages,
+        CHANGES: _read_slots,
+        WRITES: _read_slots,
+        REPLACED: _read_replaced,
+        PURGED: _read_purged,
+    }
 
 
 def _check_content(content: Any, size: int) -> None:
-    if not isinstance(content, bytes | tuple) or size_of(content) != size:
-        raise BadSnapshot("the content of a change has another size")
+    if content is not None and (not isinstance(content, bytes | tuple) or size_of(content) != size):
+        raise BadSnapshot("content in the history has another size")
+
+
+def _check_attributes(packed: Any) -> None:
+    with suppress(cbor2.CBORDecodeError):
+        if packed == b"" or {*map(type, chain(*unpack_attributes(packed)))} == {str}:
+            return
+    raise BadSnapshot("attributes in the history are damaged")

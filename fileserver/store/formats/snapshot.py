@@ -29,18 +29,7 @@ from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
-from fileserver.store.formats.history_chunks import (
-    RUN_FIELDS,
-    HistoryTotals,
-    begin_history,
-    decode_row,
-    decode_run,
-    history_chunks,
-    load_current_runs,
-    load_replaced,
-    load_replaced_runs,
-    load_spans,
-)
+from fileserver.store.formats.history_chunks import HistoryRestore, history_chunks
 from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
 from fileserver.store.formats.released import legacy
@@ -48,10 +37,8 @@ from fileserver.store.formats.shared_content import PieceReader, PieceWriter, en
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     BLOBS,
-    CHANGES,
     CLAIMS,
     CLIENTS,
-    CURRENT_RUNS,
     DATE,
     END,
     ERASED,
@@ -63,7 +50,6 @@ from fileserver.store.formats.snapshot_chunks import (
     HISTORY,
     IN_PIECES,
     IN_PLAIN,
-    IN_RUNS,
     LEASES,
     MULTIPART,
     PART,
@@ -71,17 +57,13 @@ from fileserver.store.formats.snapshot_chunks import (
     PLAIN,
     PURGED,
     QUOTAS,
-    REPLACED,
     RESERVED,
     ROPE,
     ROWS,
     RULES,
-    RUN,
-    SPANS,
     STAGING,
     TO_REWRITE,
     USERS,
-    WRITES,
     BadSnapshot,
     attribute_chunks,
     decode_chunk,
@@ -98,7 +80,6 @@ from fileserver.store.formats.snapshot_chunks import (
 )
 from fileserver.store.state import State
 from fileserver.store.tables.date_table import DateTable
-from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import Import
 from fileserver.store.tables.staging_table import StagedContent
 
@@ -188,9 +169,8 @@ class StoreSnapshot:
         while files := self._view.next_slice(FILES_PER_CHUNK):
             yield from _file_chunks(files, self._writer)
             yield from attribute_chunks(files)
-            # A change shares large content through its run. If it has loose bytes, compaction has rewritten the file.
-            has_runs = self._history.runs.separates_large
-            current_versions.update([it.version for _, it in files if not (has_runs and type(it.content) is tuple)])
+            # A change shares large content through its lineage. If it has loose bytes, the file was compacted.
+            current_versions.update([it.version for _, it in files if type(it.content) is not tuple])
         yield from self._kept.chunks(self._writer)
         yield from history_chunks(self._history, current_versions, self._writer)
         yield from self._purge_chunks(to_rewrite)
@@ -249,8 +229,7 @@ class StoreRestore:
     _replace: Callable[[State], None]
     _totals: _Totals | None = attrs.field(default=None, init=False)
     """What the header says."""
-    _history_totals: HistoryTotals | None = attrs.field(default=None, init=False)
-    """What the head of the history says."""
+    _history: HistoryRestore | None = attrs.field(default=None, init=False)
     _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
     _reader: PieceReader = attrs.field(init=False, repr=False)
     _kept: KeptReader = attrs.field(init=False, repr=False)
@@ -285,11 +264,11 @@ class StoreRestore:
         kind, fields = decode_chunk(chunk)
         if self._ended or (self._totals is None) != (kind == HEADER):
             raise BadSnapshot("the chunks are out of order")
-        read = self._readers.get(kind)
-        if read is None:
-            raise BadSnapshot(f"a chunk has the unknown kind {kind}")
         try:
-            read(self, fields)
+            if read := self._readers.get(kind):
+                read(self, fields)
+            else:
+                self._read_other(kind, fields)
         except BadSnapshot:
             raise
         except (TypeError, ValueError, OverflowError, LookupError) as error:
@@ -306,7 +285,7 @@ class StoreRestore:
             raise BadSnapshot("the snapshot is incomplete")
         if _Totals.of(state) != self._totals or self._reader.has_rope or not self._kept.is_complete:
             raise BadSnapshot("the totals in the header don't match the files")
-        if self._history_totals is None:
+        if self._history is None:
             state.history.restart(state.version + 1)
         # Its limits may be lower than those of the server that made the snapshot.
         state.history.trim(state.clock_us)
@@ -442,10 +421,6 @@ class StoreRestore:
     def _read_rows(self, fields: list[Any]) -> None:
         self._kept.read_rows(fields)
 
-    def _read_purged(self, fields: list[Any]) -> None:
-        require_numbers(*chain(*fields))
-        self._begun_history().purged.update(fields)
-
     def _read_erased(self, fields: list[Any]) -> None:
         count, *pairs = fields
         require_numbers(count, *chain(*pairs))
@@ -456,65 +431,25 @@ class StoreRestore:
         self._state.sealer.table.purged.update(map(BlobId._make, fields))
 
     def _read_history(self, fields: list[Any]) -> None:
-        if self._history_totals is not None:
+        if self._history is not None:
             raise BadSnapshot("the history begins twice")
-        self._history_totals = begin_history(self._state.history, fields)
+        self._history = HistoryRestore(self._state, self._reader, fields)
 
-    def _read_run(self, fields: list[Any]) -> None:
-        history = self._begun_history()
-        *numbers, name = fields if len(fields) == RUN_FIELDS + 1 else (*fields, None)
-        if name is not None and legacy.is_stale(history):
-            return
-        content = self._take_content() if name is None else self._content_of_file(name)
-        number, run = decode_run(numbers, content, name)
-        if size_of(run.content) != run.end:
-            raise BadSnapshot("the content of a run has another size")
-        if not number or number in history.runs.by_number or run.successor in history.runs.predecessors:
-            raise BadSnapshot("a run has no number of its own")
-        if not legacy.is_stale(history):
-            history.runs.add(run, number)
-
-    def _read_current_runs(self, fields: list[Any]) -> None:
-        load_current_runs(self._begun_history(), fields, self._state.table.files)
-
-    def _read_changes(self, fields: list[Any]) -> None:
-        history = self._begun_history()
-        rows = [decode_row(row, self._content_of_file, self._take_content) for row in fields]
-        if not legacy.is_stale(history):
-            for row in rows:
-                history.load_row(row)
-
-    def _read_spans(self, fields: list[Any]) -> None:
-        load_spans(self._begun_history(), fields)
-
-    def _read_replaced_runs(self, fields: list[Any]) -> None:
-        load_replaced_runs(self._begun_history(), fields)
-
-    def _read_replaced(self, fields: list[Any]) -> None:
-        load_replaced(self._begun_history(), fields, self._reader, self._take_content)
-
-    def _content_of_file(self, name: bytes) -> Content:
-        file = self._state.table.get(name)
-        if file is None:
-            raise BadSnapshot("the history refers to a file that doesn't exist")
-        return file.content
+    def _read_other(self, kind: int, fields: list[Any]) -> None:
+        if kind not in HistoryRestore.READERS:
+            raise BadSnapshot(f"a chunk has the unknown kind {kind}")
+        if self._history is None:
+            raise BadSnapshot("the head of the history is missing")
+        self._history.read(kind, fields)
 
     def _take_content(self) -> Content:
         return content_of(self._reader.take_rope())
 
-    def _begun_history(self) -> History:
-        if self._history_totals is None:
-            raise BadSnapshot("the head of the history is missing")
-        return self._state.history
-
     def _read_end(self, fields: list[Any]) -> None:
         if fields:
             raise BadSnapshot("the last chunk is not empty")
-        if self._history_totals is not None:
-            history = self._state.history
-            history.check_loaded()
-            if HistoryTotals.of(history) != self._history_totals and not legacy.is_stale(history):
-                raise BadSnapshot("the history is incomplete")
+        if self._history is not None:
+            self._history.finish()
         self._ended = True
 
     _readers: ClassVar[dict[int, Callable[[StoreRestore, list[Any]], None]]] = {
@@ -537,18 +472,10 @@ class StoreRestore:
         ATTRIBUTES: _read_attributes,
         RULES: _read_rules,
         ROWS: _read_rows,
-        PURGED: _read_purged,
         ERASED: _read_erased,
         TO_REWRITE: _read_to_rewrite,
         HISTORY: _read_history,
-        RUN: _read_run,
-        CURRENT_RUNS: _read_current_runs,
-        CHANGES: _read_changes,
-        WRITES: _read_changes,
-        SPANS: _read_spans,
-        IN_RUNS: _read_replaced_runs,
         DATE: _read_date,
-        REPLACED: _read_replaced,
         END: _read_end,
     }
     """The method for each kind of chunk."""

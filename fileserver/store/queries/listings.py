@@ -10,7 +10,7 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import Final
 
-from fileserver.model.events import Event, EventKind
+from fileserver.model.events import EventKind
 from fileserver.model.files import FOLDER, File, Name, renamed_us_of
 from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, Version, VersionKind
 from fileserver.model.names import path_of, path_ranges
@@ -85,12 +85,12 @@ def _is_id(index: RowIndex, version: Version) -> bool:
 
 
 def _recent_versions(history: History, name: Name, before: int) -> Iterator[tuple[int, Version | None]]:
-    oldest: Event | None = None
-    spans = history.transactions
+    oldest = 0  # The oldest change so far that has its content.
     for version, event in history.changes_of(name):
         # Nobody has seen a version that its own transaction has replaced, and an undo must not stop there.
-        is_transient = oldest is not None and spans is not None and spans.end_of(version) >= oldest.version
-        oldest = event if event is not None and version >= history.first_with_content else oldest
+        is_transient = 0 < oldest <= history.transactions.end_of(version)
+        replacing = oldest
+        oldest = version if event is not None and version >= history.first_with_content else oldest
         if event is None or version >= before or version in history.purged or is_transient:
             yield version, None
         elif event.kind in (EventKind.DELETE, EventKind.EXPIRE):
@@ -100,12 +100,13 @@ def _recent_versions(history: History, name: Name, before: int) -> Iterator[tupl
                 Version(name, VersionKind.RECENT_DELETION, file, version, event.client, clock_us=event.clock_us),
             )
         elif found := history.file(version) or history.replaced_file(name, version):
-            file = File(version, 0, found.size, b"")
+            file = history.replaced.with_details(File(version, 0, found.size, b""), replacing)
             yield version, Version(name, VersionKind.RECENT, file, version, event.client, clock_us=event.clock_us)
-    version = 0 if oldest is None else history.replaced_by(oldest.version)
+    version = history.replaced[oldest].version
     is_listed = not 0 < version < min(before, history.first_version) or version in history.purged
     if not is_listed and (found := history.replaced_file(name, version)):
-        yield version, Version(name, VersionKind.RECENT, File(version, 0, found.size, b""), version)
+        file = history.replaced.with_details(File(version, 0, found.size, b""), oldest)
+        yield version, Version(name, VersionKind.RECENT, file, version)
 
 
 def all_versions(

@@ -98,6 +98,6 @@ def _drop(purged: Purged, history: History) -> Iterator[int]:
                 if name in seen or purged.versions is not None:  # A file's last change has made its current version.
                     history.drop_written(change, purged.now)
                 seen.add(name)
-                if history.replaced_by(change) in searched:
+                if history.replaced[change].version in searched:
                     history.drop_replaced(change, purged.now)
                 yield _DROP_COST

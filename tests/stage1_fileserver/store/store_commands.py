@@ -195,8 +195,8 @@ def content_of_file(store: Store, name: bytes) -> bytes | None:
 
 def replaced_in(store: Store) -> tuple[int, list[tuple[int, int, bytes]]]:
     """Return the size of the replaced content, and each change with the version and content that it has replaced."""
-    return store.history.replaced_bytes, [
-        (first + place, version, joined(contents[place]))
-        for first, versions, contents in store.history.replaced_rows()
-        for place, version in enumerate(versions)
+    return store.history.replaced.size_bytes, [
+        (change, old.version, old.content)
+        for change in range(store.history.first_with_content, store.history.next_version)
+        if (old := store.history.replaced[change]).content is not None
     ]

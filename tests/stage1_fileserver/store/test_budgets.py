@@ -11,14 +11,13 @@ from fileserver.model.commands import (
     CheckPrefix,
     CompleteUpload,
     CopyPart,
-    ForgetContent,
     ForgetDeleted,
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, Invalid, Reason
 from fileserver.store.formats.results import pack_results, unpack_results
-from fileserver.store.formats.snapshot_chunks import IN_RUNS, BadSnapshot
+from fileserver.store.formats.snapshot_chunks import IN_LINEAGES, BadSnapshot
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
@@ -48,20 +47,6 @@ def earlier(store: Store, name: bytes, version: int) -> bytes | None:
     return None if file is None else joined(file.content)
 
 
-def test_the_upgrade_moves_large_content_to_its_own_budget() -> None:
-    store = new_store(History(3 * PIECE_BYTES + 2000), cluster_version=2)
-    run(store, write(b"old", LARGE + b"old"), write(b"a", LARGE + b"1"), write(b"a", LARGE + b"2"), write(b"a", LARGE))
-    run(store, delete(b"old"), append(b"log", b"line"))
-    assert store.history.first_with_content == 2
-    store.upgrade(3)
-    for each in (store, restored(store.snapshot())):
-        assert (each.history.kept_bytes, each.history.runs.large_bytes) == (5 * 150 + 4, 3 * len(LARGE) + 5)
-        assert [earlier(each, b"old", 1), earlier(each, b"a", 2)] == [LARGE + b"old", LARGE + b"1"]
-    run(store, propose(ForgetContent(6)))
-    assert [earlier(store, b"old", 1), earlier(store, b"a", 3), earlier(store, b"a", 4)] == [None, None, LARGE]
-    assert earlier(store, b"log", 6) == b"line"
-
-
 def test_an_append_that_is_too_large_loses_only_its_own_content() -> None:
     store = new_store(History(2000))
     run(store, append(b"log", b"a"), append(b"log", bytes(2000)), append(b"log", b"b"), append(b"new", bytes(2000)))
@@ -80,13 +65,13 @@ def test_deleted_content_can_be_forgotten_alone() -> None:
     for each in (store, restored(store.snapshot())):
         names = {1: b"d/old", 4: b"d/plain", 5: b"kept", 6: b"d/flagged", 7: b"d/log"}
         assert [earlier(each, name, version) for version, name in names.items()] == [None, None, b"2", None, None]
-        assert each.history.kept_bytes == store.history.kept_bytes
+        assert each.history.small_bytes == store.history.small_bytes
 
 
 def test_files_are_renamed_and_copied_without_a_history() -> None:
     store = new_store(History(0))
     run(store, write(b"a", LARGE), rename(b"a", b"b"), copy(b"b", b"c"))
-    assert (content_of_file(store, b"c"), store.history.runs.by_number, store.history.deleted_bytes(3)) == (
+    assert (content_of_file(store, b"c"), store.history.lineages.by_number, store.history.deleted_bytes(3)) == (
         LARGE,
         {},
         0,
@@ -97,7 +82,7 @@ def test_a_snapshot_has_each_rename_once() -> None:
     store = new_store()
     run(store, write(b"a"), rename(b"a", b"b"))
     chunks = [*store.snapshot()]
-    place = [cbor2.loads(chunk)[0] for chunk in chunks].index(IN_RUNS)
+    place = [cbor2.loads(chunk)[0] for chunk in chunks].index(IN_LINEAGES)
     for damaged in (chunks[: place + 1] + chunks[place:], chunks[:place] + chunks[place + 1 :]):
         with pytest.raises(BadSnapshot):
             restored(damaged)
@@ -158,7 +143,7 @@ def test_copies_share_their_attributes_and_extents_after_a_snapshot() -> None:
     assert again.state_hash() == store.state_hash()
     assert [joined(again.history.content(version)) for version in (3, 4)] == [bytes(100), bytes(100) + b"x"]
     run(store, delete(b"a"))
-    assert store.history.runs.large_bytes > 1000  # Its size is only 100 bytes.
+    assert store.history.lineages.large_bytes > 1000  # Its size is only 100 bytes.
 
 
 @pytest.mark.parametrize("content", [bytes(1000), LARGE], ids=["small", "large"])
@@ -167,15 +152,6 @@ def test_copying_the_same_content_again_costs_next_to_nothing(content: bytes) ->
     run(store, write(b"old", content), delete(b"old"), write(b"template", content), *[copy(b"template", b"a")] * 10)
     store.advance(GRACE_US)
     assert (earlier(store, b"old", 1), store.history.first_with_content) == (content, 1)
-
-
-def test_a_replaced_run_leaves_with_a_write_from_before_the_upgrade() -> None:
-    store = new_store(History(2 * PIECE_BYTES), cluster_version=2)
-    run(store, write(b"a", LARGE))
-    run(store, write(b"a"))
-    store.upgrade(3)
-    run(store, *[write(b"filler", bytes(PIECE_BYTES))] * 2)
-    assert (store.history.runs.large_bytes, store.history.replaced_runs) == (0, {})
 
 
 @pytest.mark.parametrize(

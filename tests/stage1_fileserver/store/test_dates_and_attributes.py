@@ -92,7 +92,7 @@ def test_chunks_have_room_for_the_longest_names_and_the_most_attributes() -> Non
     assert max(map(len, chunks)) <= CHUNK_BYTES_MAX
     again = restored(chunks)
     assert again.view().next_slice(200) == store.view().next_slice(200)
-    assert (again.history.kept_bytes, replaced_in(again)) == (store.history.kept_bytes, replaced_in(store))
+    assert (again.history.small_bytes, replaced_in(again)) == (store.history.small_bytes, replaced_in(store))
 
 
 @pytest.mark.parametrize("size", [20_000, 3 * PIECE_BYTES])
@@ -124,22 +124,23 @@ def test_a_snapshot_holds_no_content_that_it_has_written() -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "rows"),
+    "groups",
     [
-        (1, [(1, [0], [b""])]),
-        (2, [("1", [0], [b""])]),
-        (2, [(1, [], [])]),
-        (2, [(1, [0], [])]),
-        (2, [(1, [0], ["text"])]),
-        (2, [(1, [0], [b""])] * 2),
-        (2, [(3, [0], [b""])]),
-        (2, [(1, [2], [None])]),
-        (2, [(1, [3], [None])]),
+        [(1, [0], [b""], [0], [b"\x81"])],
+        [(1, [0], [b""], [0], [cbor2.dumps([["mode", 600]])])],
+        [("1", [0], [b""])],
+        [(1, [], [])],
+        [(1, [0], [])],
+        [(1, [0], ["text"])],
+        [(1, [0], [b""])] * 2,
+        [(3, [0], [b""])],
+        [(1, [2], [None])],
+        [(1, [3], [None])],
     ],
 )
-def test_damaged_replaced_content_is_refused(version: int, rows: list) -> None:
-    store = new_store(cluster_version=version)
+def test_damaged_replaced_content_is_refused(groups: list) -> None:
+    store = new_store()
     run(store, write(b"a"), delete(b"a"))
     chunks = [chunk for chunk in store.snapshot() if cbor2.loads(chunk)[0] not in (REPLACED, END)]
     with pytest.raises(BadSnapshot):
-        restored([*chunks, cbor2.dumps((REPLACED, *rows)), cbor2.dumps((END,))])
+        restored([*chunks, cbor2.dumps((REPLACED, *groups)), cbor2.dumps((END,))])

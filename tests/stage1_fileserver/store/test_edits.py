@@ -205,7 +205,7 @@ def test_a_server_with_little_or_no_history_compacts_too(history_bytes):
     run(store, patch(9, content[9:99]), rename(NAME, b"t"), rename(b"t", NAME))
     run(store, *compaction(store))
     assert (content_of_file(store, NAME), store.table.layouts) == (content, {})
-    assert store.history.runs.edited_bytes == 0
+    assert store.history.lineages.edited_bytes == 0
 
 
 def test_disk_space_and_pieces_stay_bounded_while_compaction_lags():
@@ -215,7 +215,7 @@ def test_disk_space_and_pieces_stay_bounded_while_compaction_lags():
     for _ in range(25):
         run(store, *(patch(chance.randrange(size - PAGE), bytes(PAGE)) for _ in range(100)), *late)
         late = compaction(store) if is_wasteful(store.table.layouts[NAME]) else []
-        assert blob_bytes(*(each.content for each in store.history.runs.by_number.values())) <= 2 * size
+        assert blob_bytes(*(each.content for each in store.history.lineages.by_number.values())) <= 2 * size
         assert len(store.lookup(NAME).content) < 1300
 
 
@@ -232,7 +232,7 @@ def test_patches_leave_the_history_of_other_files_alone(size):
     history = store.history
     assert (history.content(1), joined(history.content(3))) == (b"1", bytes(MIB // 2))
     assert [history.has_content(store.version - back) for back in (0, 9, 999)] == [True, True, False]
-    assert history.runs.edited_bytes <= limit_bytes // EDITED_SHARE
+    assert history.lineages.edited_bytes <= limit_bytes // EDITED_SHARE
 
 
 def test_edited_versions_go_with_the_content_that_they_share():
@@ -240,7 +240,7 @@ def test_edited_versions_go_with_the_content_that_they_share():
     run(store, patch(1, b"x"), patch(9, b"x"))
     assert store.history.has_content(2)
     run(store, delete(NAME))
-    assert (store.history.runs.by_number, store.history.runs.edited_bytes) == ({}, 0)
+    assert (store.history.lineages.by_number, store.history.lineages.edited_bytes) == ({}, 0)
 
 
 @pytest.mark.parametrize("edits", [[truncate(0), patch(0, b"new")], [patch(1, bytes(MIB // 4))]])
@@ -342,8 +342,8 @@ def test_all_versions_are_right_and_a_restored_store_goes_on_alike(seed, scale):
         assert store.table.unused.get(NAME, 0) == unused_bytes(pieces_of(file.content))
         assert store.table.layouts.get(NAME) in (None, Layout.of(file.content))
         assert (twin.lookup(NAME), [*twin.quotas], twin.state_hash()) == (file, [*store.quotas], store.state_hash())
-        assert (twin.history.runs.by_number, twin.table.rope_bytes) == (
-            store.history.runs.by_number,
+        assert (twin.history.lineages.by_number, twin.table.rope_bytes) == (
+            store.history.lineages.by_number,
             store.table.rope_bytes,
         )
         if step % 20 == 9:

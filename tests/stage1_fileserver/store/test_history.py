@@ -10,7 +10,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, cut, join_contents, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File
-from fileserver.store.tables.history.history import CHANGE_BYTES, History
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.slots import CHANGE_BYTES
 from tests.stage1_fileserver.store.store_commands import (
     joined,
 )
@@ -58,8 +59,8 @@ class HistoryMachine(RuleBasedStateMachine):
     def write_many(self, names: list[bytes], content: bytes, deadline_us: int, client: bytes) -> None:
         clock_us, count = 10 * (len(self.made) + 1), len(names)
         optional = [(value,) * count if value else () for value in (deadline_us, client)]
-        row = tuple(names), (content,) * count, (len(content),) * count, clock_us, *optional
-        self.history.add_writes(row, [0] * count, [0] * count, [b""] * count)
+        run = tuple(names), (content,) * count, (len(content),) * count, clock_us, *optional
+        self.history.add_writes(run, [0] * count, [0] * count, [b""] * count, [0] * count, [()] * count)
         for name in names:
             self.files[name] = content
             self._note(EventKind.WRITE, name, content, deadline_us, client)
@@ -77,7 +78,7 @@ class HistoryMachine(RuleBasedStateMachine):
         old = self.files.get(name, b"")
         self.files[name] = new = join_contents(old, content_of(cut(content)))
         self._note(EventKind.APPEND, name, content, 0, b"bob")
-        self.history.add_append(name, file_with(new), size_of(old), 10 * len(self.made), b"bob")
+        self.history.add_append(name, file_with(old), file_with(new), 10 * len(self.made), b"bob")
 
     @rule(name=NAMES, what=st.sampled_from([EventKind.DELETE, EventKind.EXPIRE]))
     def remove(self, name: bytes, what: int) -> None:
@@ -88,7 +89,7 @@ class HistoryMachine(RuleBasedStateMachine):
     @rule()
     def trim(self) -> None:
         self.history.trim(0)
-        assert self.history.kept_bytes <= LIMIT_BYTES
+        assert self.history.small_bytes <= LIMIT_BYTES
         assert self.history.first_version <= max(1, len(self.made) - 4)
 
     @rule()
@@ -108,7 +109,10 @@ class HistoryMachine(RuleBasedStateMachine):
             expected = self.made[version - 1]
             (event,) = history.changes(version, version + 1)
             assert event._replace(content=None) == expected.change
-            if version >= history.first_with_content:
+            if event.content is None:  # Large content has a budget of its own.
+                is_large = any(len(later.file or b"") > PIECE_BYTES for later in self.made[version - 1 :])
+                assert version < history.first_with_content or is_large
+            else:
                 assert joined(event.content) == expected.content
                 file = history.file(version)
                 assert (None if file is None else joined(file.content)) == expected.file
@@ -124,28 +128,21 @@ def test_a_growing_log_file_is_kept_once() -> None:
     history = History(1 << 20)
     content: Content = b"x" * PIECE_BYTES
     for _ in range(2000):
-        start = size_of(content)
+        old = file_with(content)
         content = join_contents(content, b"line\n")
-        history.add_append(b"log", file_with(content), start, 0, b"")
+        history.add_append(b"log", old, file_with(content), 0, b"")
     history.trim(0)
     assert history.first_with_content == 1
-    assert history.kept_bytes == 2000 * (5 + CHANGE_BYTES)
-
-
-def test_the_content_of_a_deleted_file_counts_as_a_whole() -> None:
-    history = History(1 << 20)
-    history.add_append(b"log", file_with(b"x" * 1000), 990, 0, b"")
-    history.add_removal(EventKind.DELETE, b"log", 0)
-    assert history.kept_bytes == 1000 + 2 * CHANGE_BYTES
+    assert history.small_bytes == 2000 * (5 + CHANGE_BYTES)
 
 
 def test_nothing_is_kept_without_a_limit() -> None:
     history = History(0)
-    history.add_writes(((b"a", b"b"), (b"", b""), (0, 0), 0, (), ()), [0, 0], [0, 0], [b"", b""])
-    history.add_append(b"a", file_with(b"x"), 0, 0, b"")
+    history.add_writes(((b"a", b"b"), (b"", b""), (0, 0), 0, (), ()), [0, 0], [0, 0], [b"", b""], [0, 0], [(), ()])
+    history.add_append(b"a", None, file_with(b"x"), 0, b"")
     history.trim(0)
     assert history.first_version == history.first_with_content == history.next_version == 4
-    assert history.kept_bytes == 0
+    assert history.small_bytes == 0
 
 
 def test_a_range_of_changes_may_be_empty() -> None:

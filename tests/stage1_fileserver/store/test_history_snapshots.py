@@ -15,7 +15,7 @@ from fileserver.store.formats.snapshot_chunks import (
     CLIENTS,
     FLAGGED,
     HISTORY,
-    RUN,
+    LINEAGE,
     SPANS,
     WRITES,
     BadSnapshot,
@@ -54,17 +54,14 @@ def test_contents_that_are_gone_stay_gone() -> None:
     assert list(copy.snapshot()) == list(store.snapshot())
 
 
-@pytest.mark.parametrize(("cluster_version", "kind"), [(1, CHANGES), (2, WRITES)])
-def test_writes_keep_their_clients_and_deadlines(cluster_version: int, kind: int) -> None:
-    """Until the cluster version rises, they are in chunks that release 0.2.0 can read."""
-    store = new_store(cluster_version=cluster_version)
+def test_writes_keep_their_clients_and_deadlines() -> None:
+    store = new_store()
     run(store, by(Author(b"anna"), write(b"a", b"1")), write(b"a", b"2", exptime=1))
     chunks = list(store.snapshot())
-    assert {cbor2.loads(chunk)[0] for chunk in chunks} & {CHANGES, WRITES} == {kind}
     assert [(event.client, event.deadline_us) for event in listed(restored(chunks))] == [(b"anna", 0), (b"", 10**6)]
 
 
-def test_a_run_of_appends_goes_bit_by_bit() -> None:
+def test_a_series_of_appends_goes_bit_by_bit() -> None:
     store = new_store(History(1000))
     for _ in range(5):
         run(store, append(b"log", b"x" * 100))
@@ -78,7 +75,7 @@ def test_a_run_of_appends_goes_bit_by_bit() -> None:
 @pytest.mark.parametrize(
     "chunk",
     [
-        pytest.param([CHANGES, [["name"], [b""], [0], 0]], id="text as a name in a row of writes"),
+        pytest.param([CHANGES, [["name"], [b""], [0], 0]], id="text as a name in a run of writes"),
         pytest.param([CHANGES, [1, "name", b"", 0, 0, 0, 0, b""]], id="text as a name"),
         pytest.param([CHANGES, [1, b"name", b"xy", 0, 1, 0, 0, b""]], id="a content of another size"),
         pytest.param([CHANGES, [2, b"name", b"", 0, 0, 0, 0, b""]], id="an unknown kind of event"),
@@ -87,7 +84,7 @@ def test_a_run_of_appends_goes_bit_by_bit() -> None:
         pytest.param([ATTRIBUTES, [b"x", ["key", 5]]], id="a number as an attribute"),
         pytest.param([ATTRIBUTES, [b"x", ["key", "value"]]], id="attributes of a file that doesn't exist"),
         pytest.param([HISTORY, 1, 1, 1, 0], id="a second head"),
-        pytest.param([RUN, 1, 0, 5, 1], id="an append without its content"),
+        pytest.param([LINEAGE, 1, 0, 5, 1], id="an append without its content"),
         pytest.param([CLIENTS, ["anna"], b"\1" + b"\0" * 7, 0, [1]], id="text as a client"),
         pytest.param([FLAGGED, [b"x"], 0], id="flags that are 0"),
     ],
@@ -124,8 +121,8 @@ def test_changes_that_release_0_2_left_in_an_empty_history_are_dropped() -> None
     store = new_store(cluster_version=1)
     run(store, write(b"large", bytes(300_000)), write(b"large", b"small"), append(b"log", b"line"))
     run(store, append(b"ended", b"line"), delete(b"ended"))
-    store.history.begin_loading(6, 6, 6)  # As after history_bytes was set to 0.
-    copy = restored(store.snapshot())
+    head = cbor2.dumps((HISTORY, 6, 6, 6, 2))  # As after history_bytes was set to 0.
+    copy = restored([head if cbor2.loads(chunk)[0] == HISTORY else chunk for chunk in store.snapshot()])
     assert (copy.state_hash(), list(copy.history.changes(1, 9))) == (store.state_hash(), [])
 
 
@@ -142,15 +139,6 @@ def test_transactions_are_kept_as_long_as_their_changes() -> None:
     assert history.transactions == store.history.transactions
     assert 1 < history.first_version <= history.transactions.bounds[1]
     assert [*map(history.transactions.end_of, range(8995, 9001))] == [8996, 8996, 8997, 8999, 8999, 9000]
-
-
-def test_cluster_version_1_saves_no_transactions() -> None:
-    old = new_store(cluster_version=1)
-    run(old, pair(), pair())
-    assert SPANS not in [cbor2.loads(chunk)[0] for chunk in old.snapshot()]
-    upgraded = restored(old.snapshot())
-    old.upgrade(upgraded.cluster_version)
-    assert list(upgraded.snapshot()) == list(old.snapshot())
 
 
 @pytest.mark.parametrize("bounds", [[], [1], [2, 1], [1, 3], [1, "2"]])

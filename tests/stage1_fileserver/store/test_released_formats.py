@@ -75,5 +75,6 @@ def test_cluster_version_1_behaves_and_writes_like_release_0_2() -> None:
         assert encode(*decoded(payload, 1), cluster_version=1) == payload
         assert list(store.apply(clock_us, 1, BytesIO(payload))) == unpack_results(results)
         assert store.state_hash() == state_hash
-        assert list(store.snapshot()) == list(restored(snapshot, cluster_version=1).snapshot())
-        assert [cbor2.loads(chunk)[0] for chunk in store.snapshot()] == [cbor2.loads(chunk)[0] for chunk in snapshot]
+        saved, end = restored(snapshot, cluster_version=1), store.version + 1
+        assert (saved.state_hash(), saved.table.files) == (state_hash, store.table.files)
+        assert [*saved.history.changes(1, end)] == [*store.history.changes(1, end)]

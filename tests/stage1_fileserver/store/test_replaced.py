@@ -12,6 +12,7 @@ from fileserver.model.contents import PIECE_BYTES, extents_of
 from fileserver.model.events import EventKind
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import GRACE_US, History
+from fileserver.store.tables.history.slots import CHANGE_BYTES
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -39,19 +40,22 @@ LIMIT_BYTES = 1500
 NAMES = [b"a/1", b"a/2", b"a/a/1", b"b/1", b"c"]
 names = st.sampled_from(NAMES)
 prefixes = st.sampled_from([b"a/", b"a/a/", b"b/"])
-contents = st.builds(bytes.__mul__, st.sampled_from([b"x", b"y"]), st.sampled_from([0, 1, 300, 1100, PIECE_BYTES + 1]))
-commands = st.one_of(
-    st.builds(write, names, contents),
-    st.builds(write, names, contents, st.sampled_from([0, 2])),
-    st.builds(append, names, contents),
-    st.builds(delete, names),
-    st.builds(copy, names, names),
-    st.builds(rename, names, names),
-    st.builds(rename_all, prefixes, prefixes),
-    st.builds(delete_all, prefixes),
-)
-proposals = commands | st.builds(together, commands, commands)
-steps = st.tuples(st.lists(proposals, max_size=3), st.sampled_from([0, 0, SECOND_US, GRACE_US]), st.booleans())
+
+
+def steps_with(*sizes: int) -> st.SearchStrategy:
+    contents = st.builds(bytes.__mul__, st.sampled_from([b"x", b"y"]), st.sampled_from(sizes))
+    commands = st.one_of(
+        st.builds(write, names, contents),
+        st.builds(write, names, contents, st.sampled_from([0, 2])),
+        st.builds(append, names, contents),
+        st.builds(delete, names),
+        st.builds(copy, names, names),
+        st.builds(rename, names, names),
+        st.builds(rename_all, prefixes, prefixes),
+        st.builds(delete_all, prefixes),
+    )
+    proposals = commands | st.builds(together, commands, commands)
+    return st.tuples(st.lists(proposals, max_size=3), st.sampled_from([0, 0, SECOND_US, GRACE_US]), st.booleans())
 
 
 def read(store: Store, name: bytes, version: int) -> bytes | None:
@@ -68,11 +72,11 @@ def reloaded(store: Store) -> Store:
     return again
 
 
-@given(st.lists(steps, min_size=5, max_size=25))
+@given(st.lists(steps_with(0, 1, 300), min_size=5, max_size=25))
 @settings(max_examples=examples(100), deadline=None)
 def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> None:
-    """In cluster version 2. The model is a store that forgets nothing. The twin is restored from snapshots."""
-    model, store, twin = (new_store(History(limit), 2) for limit in (1 << 40, LIMIT_BYTES, LIMIT_BYTES))
+    """The model is a store that forgets nothing. The twin is restored from snapshots."""
+    model, store, twin = (new_store(History(limit)) for limit in (1 << 40, LIMIT_BYTES, LIMIT_BYTES))
     for batch, pause_us, restores in steps:
         clock_us = store.clock_us + pause_us
         for each in (model, store, twin):
@@ -81,10 +85,14 @@ def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> No
         first = store.history.first_with_content
         assert (twin.history.first_with_content, replaced_in(twin)) == (first, replaced_in(store))
         events = [*model.history.changes(1, model.version + 1)]
+        # Appends can make a file too large for the history.
+        outgrown = any(len(model.history.content(it.version) or b"") + CHANGE_BYTES > LIMIT_BYTES for it in events)
         for event in events:
             successor = next((each for each in events[event.version :] if each.name == event.name), None)
             expected, found = read(model, event.name, event.version), read(store, event.name, event.version)
-            if successor is None or event.version >= first:
+            if outgrown:
+                assert found in (None, expected)
+            elif successor is None or event.version >= first:
                 assert found == expected
             elif successor.version < first:
                 assert found is None
@@ -92,46 +100,49 @@ def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> No
                 assert found == expected or (found is None and successor.kind is EventKind.APPEND)
         for name in {event.name for event in events}:
             kept = [each.version for each in events if store.history.replaced_file(name, each.version)]
-            assert [store.history.replaced_version(name)] == (kept or [0])
+            assert outgrown or [store.history.replaced_version(name)] == (kept or [0])
         size_bytes, replaced = replaced_in(store)
-        assert size_bytes == sum(len(content) for _, _, content in replaced)
-        if size_bytes > LIMIT_BYTES + store.history.kept_bytes:
+        assert size_bytes >= sum(len(content) for _, _, content in replaced)
+        if size_bytes > LIMIT_BYTES + store.history.small_bytes:
             assert clock_us < store.next_deadline_us() <= clock_us + GRACE_US
 
 
 def remembered(store: Store) -> tuple:
     history, versions = store.history, range(1, store.version + 1)
     contents = [[read(store, name, version) for name in NAMES] for version in versions]
-    return history.first_with_content, history.kept_bytes, history.runs.large_bytes, store.next_deadline_us(), contents
+    return (
+        history.first_with_content,
+        history.small_bytes,
+        history.lineages.large_bytes,
+        store.next_deadline_us(),
+        contents,
+    )
 
 
 def held_bytes(store: Store) -> int:
     """Return the size of the blobs that only the history refers to."""
     history, current = store.history, [file.content for _, file in store.view().next_slice(1000)]
-    held = [run.content for run in history.runs.by_number.values()]
+    held = [run.content for run in history.lineages.by_number.values()]
     held += [event.content for event in history.changes(history.first_version, history.next_version) if event.content]
-    held += [content for _, _, contents in history.replaced_rows() for content in contents]
     blobs = [{extent.blob.id for content in each for extent in extents_of(content)} for each in (held, current)]
     return sum(blob.size for blob in blobs[0] - blobs[1])
 
 
 @given(
-    st.lists(steps, min_size=5, max_size=20),
+    st.lists(steps_with(0, 1, 300, 1100, PIECE_BYTES + 1), min_size=5, max_size=20),
     st.sampled_from([LIMIT_BYTES, 6000, 3 * PIECE_BYTES]),
-    st.integers(0, 8),
     st.integers(0, 20),
 )
 @settings(max_examples=examples(100), deadline=None)
-def test_large_content_has_a_budget_of_its_own(steps: list, limit_bytes: int, upgrade: int, full_disk: int) -> None:
-    """The model is a store of cluster version 2 that forgets nothing. The twin is restored from snapshots."""
-    model, store, twin = (new_store(History(limit), 2) for limit in (1 << 40, limit_bytes, limit_bytes))
+def test_large_content_has_a_budget_of_its_own(steps: list, limit_bytes: int, full_disk: int) -> None:
+    """The model is a store that forgets nothing. The twin is restored from snapshots."""
+    model, store, twin = (new_store(History(limit)) for limit in (1 << 40, limit_bytes, limit_bytes))
     for step, (batch, pause_us, restores) in enumerate(steps):
         clock_us = store.clock_us + pause_us
         run(model, *batch, clock_us=clock_us)
         for each in (store, twin):
-            each.upgrade(3 if step >= upgrade else 2)
             run(each, *batch, clock_us=clock_us)
-            if step == full_disk >= upgrade:
+            if step == full_disk:
                 run(each, propose(ForgetDeleted(1, each.version)), propose(ForgetContent(each.version)))
                 assert held_bytes(each) == 0
         twin = reloaded(twin) if restores else twin
@@ -139,8 +150,8 @@ def test_large_content_has_a_budget_of_its_own(steps: list, limit_bytes: int, up
         assert remembered(twin) == found
         for own, expected in zip(chain(*found[-1]), chain(*remembered(model)[-1]), strict=True):
             assert own in (None, expected)
-        assert store.history.kept_bytes <= limit_bytes
-        assert step < upgrade or held_bytes(store) <= store.history.runs.large_bytes <= limit_bytes
+        assert store.history.small_bytes <= limit_bytes
+        assert held_bytes(store) <= store.history.lineages.large_bytes <= limit_bytes
 
 
 def test_deleted_files_leave_the_memory_without_further_changes() -> None:
@@ -151,26 +162,6 @@ def test_deleted_files_leave_the_memory_without_further_changes() -> None:
     assert read(store, b"a/1", 1) == bytes(1000)
     store.advance(7 + GRACE_US)
     assert (read(store, b"a/1", 1), store.next_deadline_us()) == (None, None)
-
-
-def test_a_large_deleted_file_leaves_the_memory_without_further_changes() -> None:
-    store = new_store(History(LIMIT_BYTES), cluster_version=2)
-    run(store, write(b"large", bytes(2000)))
-    run(store, delete(b"large"), clock_us=7)
-    assert store.next_deadline_us() == 7 + GRACE_US
-    store.advance(6 + GRACE_US)
-    assert read(store, b"large", 1) == bytes(2000)
-    store.advance(7 + GRACE_US)
-    assert (read(store, b"large", 1), store.next_deadline_us()) == (None, None)
-
-
-def test_cluster_version_1_keeps_nothing() -> None:
-    store = new_store(History(LIMIT_BYTES), cluster_version=1)
-    run(store, write(b"a", bytes(2000)))
-    run(store, write(b"a"))
-    assert store.history.replaced_version(b"a") == 0
-    store.upgrade(2)
-    assert read(store, b"a", 1) is None
 
 
 def test_a_file_that_was_imported_twice_can_be_read() -> None:

@@ -14,7 +14,7 @@ from fileserver.model.contents import PIECE_BYTES, bytes_of, extents_of, pieces_
 from fileserver.model.errors import STAGING_LOST
 from fileserver.store.content.blob_table import FROZEN_AT_ONCE, BlobTable
 from fileserver.store.formats.columns import pack_numbers
-from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_RUNS, PIECES, PLAIN, ROPE, RUN, BadSnapshot
+from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_LINEAGES, LINEAGE, PIECES, PLAIN, ROPE, BadSnapshot
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
@@ -248,16 +248,13 @@ class TestPhotos:
 
     def test_a_run_with_the_number_of_another_is_noticed(self) -> None:
         chunks = [*self.album().snapshot()]
-        place = [cbor2.loads(chunk)[0] for chunk in chunks].index(RUN)
+        place = [cbor2.loads(chunk)[0] for chunk in chunks].index(LINEAGE)
         _, _, *rest = cbor2.loads(chunks[place])
-        chunks[place] = cbor2.dumps([RUN, 0, *rest])
+        chunks[place] = cbor2.dumps([LINEAGE, 0, *rest])
         with pytest.raises(BadSnapshot, match="no number of its own"):
             load(own_store(1 << 30, 3), chunks)
 
-    def test_cluster_version_2_keeps_the_chunks_that_its_release_reads(self) -> None:
-        assert not {cbor2.loads(chunk)[0] for chunk in self.album(2).snapshot()} & {PLAIN, CURRENT_RUNS}
-
-    @pytest.mark.parametrize("kind", [PLAIN, CURRENT_RUNS])
+    @pytest.mark.parametrize("kind", [PLAIN, CURRENT_LINEAGES])
     @pytest.mark.parametrize("times", [0, 2])
     def test_a_chunk_that_is_missing_or_repeated_is_noticed(self, kind: int, times: int) -> None:
         chunks = [*self.album().snapshot()]
@@ -270,11 +267,11 @@ class TestPhotos:
 def test_forgetting_content_frees_the_blobs_of_deleted_files() -> None:
     store = own_store(history_bytes=1 << 30)
     run(store, write(b"a", LARGE), delete(b"a"), write(b"b", LARGE), delete(b"b"))
-    for last_version, first_with_content, numbers in ((1, 2, [1, 2]), (2, 3, [2]), (99, 5, [])):
+    for last_version, numbers in ((1, [1, 2]), (2, [2]), (99, [])):
         run(store, propose(ForgetContent(last_version)))
         store.sealer.table.forget_freed()
         assert [blob_id.number for blob_id in store.sealer.table.ids()] == numbers
-        assert (store.version, store.history.first_with_content) == (4, first_with_content)
+        assert (store.version, store.history.first_with_content) == (4, 1)
     assert len([*store.history.changes(1, 5)]) == 4
 
 

@@ -65,7 +65,7 @@ STEPS = st.tuples(
 
 
 def everything_in(store: Store) -> object:
-    history = [*store.history.changes(1, store.version + 1)], store.history.kept_bytes
+    history = [*store.history.changes(1, store.version + 1)], store.history.small_bytes
     return store.state_hash(), store.view().next_slice(9), [*store.quotas], [*store.clients.items()], history
 
 

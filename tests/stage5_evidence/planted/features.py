@@ -133,16 +133,16 @@ class HistoryOffBreaksSnapshots(BuggyServer):
     conditions = _SETTINGS
 
     def patched(self) -> AbstractContextManager[object]:
-        """Write a history whose rows and versions disagree."""
+        """Write a history whose slots and versions disagree."""
         copy = History.copy
 
-        def with_old_rows(history: History) -> History:
+        def with_old_slots(history: History) -> History:
             copied = copy(history)
             if not history.limit_bytes and history.next_version > 1:
-                copied.begin_loading(history.next_version, 1, 1)
+                copied.first_version = copied.first_with_content = 1
             return copied
 
-        return patch.object(History, "copy", with_old_rows)
+        return patch.object(History, "copy", with_old_slots)
 
 
 class _PlainResults(BuggyMachine):

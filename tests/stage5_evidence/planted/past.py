@@ -10,9 +10,10 @@ from unittest.mock import patch
 import cbor2
 
 from fileserver.lab.simulation.cluster.server import AnyConnection
-from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, IN_RUNS, REPLACED, RUN, SPANS, WRITES
+from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, IN_LINEAGES, LINEAGE, REPLACED, SPANS, WRITES
 from fileserver.store.store import Store
-from fileserver.store.tables.history.runs import RunTable
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.lineages import LineageTable
 from raftnode.sessions.replica import Machine
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
@@ -32,7 +33,7 @@ class HistoryMissingInSnapshots(ApplicationBug):
         def snapshot(self) -> Iterator[bytes]:
             """Return the other chunks."""
             for chunk in self._machine.snapshot():
-                if cbor2.loads(chunk)[0] not in (HISTORY, SPANS, IN_RUNS, RUN, CHANGES, WRITES, REPLACED):
+                if cbor2.loads(chunk)[0] not in (HISTORY, SPANS, IN_LINEAGES, LINEAGE, CHANGES, WRITES, REPLACED):
                     yield chunk
 
 
@@ -54,7 +55,14 @@ class LargeContentDisplacesSmall(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Count all content as small."""
-        return patch.object(RunTable, "is_large", lambda _table, _content: False)
+        trim = History.trim
+
+        def with_one_budget(history: History, *arguments: int) -> None:
+            history.lineages.small_bytes += (large_bytes := min(history.lineages.large_bytes, history.limit_bytes))
+            trim(history, *arguments)
+            history.lineages.small_bytes -= large_bytes
+
+        return patch.object(History, "trim", with_one_budget)
 
 
 class LargeContentForgottenEarly(BuggyServer):
@@ -64,8 +72,8 @@ class LargeContentForgottenEarly(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Keep none."""
-        trim_large = RunTable.trim_large
-        return patch.object(RunTable, "trim_large", lambda table, _limit, version: trim_large(table, 0, version))
+        trim_large = LineageTable.trim_large
+        return patch.object(LineageTable, "trim_large", lambda table, _limit, version: trim_large(table, 0, version))
 
 
 class LatestChangeMissingInLogs(BuggyServer):

@@ -7,9 +7,9 @@ may have forgotten any amount, but what it says must still be true.
 What a change has replaced is kept as long as that change's content. It has a limit of its own, for which changes may
 be forgotten once they are a few seconds old. What a file was before an append may be kept, too.
 
-From cluster version 3 on, only small content can make a server forget changes, and that of a copy or a rename only once
-it is replaced. A change may lack its content if that is too large for the limit. Large content may also go once no
-file has it any more, if it exceeds the limit together with the large content that files have lost since.
+Only small content can make a server forget changes, and that of a copy or a rename only once it is replaced. A change
+may lack its content if that is too large for the limit. Large content may also go once no file has it any more,
+if it exceeds the limit together with the large content that files have lost since.
 What a patch has replaced may go at any time, but never makes a server forget anything else.
 A purge may take the versions with it that share their content with a purged one.
 """
@@ -28,7 +28,8 @@ from fileserver.lab.simulation.checks.requests import Request, Violation
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
-from fileserver.store.tables.history.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
+from fileserver.store.tables.history.history import CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
+from fileserver.store.tables.history.slots import CHANGE_BYTES
 
 WORDS = {kind: kind.name.lower().encode() for kind in EventKind}
 
@@ -52,7 +53,6 @@ class Kept:
     first_with_content: int
     used_bytes: tuple[int, int] = (0, 0)
     """Of the budgets for small and for large content."""
-    separates_large: bool = False
 
 
 class HistoryChecker:
@@ -67,8 +67,8 @@ class HistoryChecker:
         """Whether a server has had another limit than the others, or than before."""
         self.last_old_version = 0
         """The last change in cluster version 1, which keeps neither replaced content nor the ends of transactions."""
-        self._last_joint_version = 0
-        """The last change for which large and small content had one budget."""
+        self._last_without_details = 0
+        """The last change before servers recorded dates and attributes."""
         self._kept = [Kept(0, 0, 1, 1)]
         """By index."""
 
@@ -87,10 +87,10 @@ class HistoryChecker:
     def applied(self, index: int, history: History) -> None:
         """Check how far back a server remembers after an entry."""
         versions = history.next_version - 1, history.first_version, history.first_with_content
-        kept = Kept(index, *versions, (history.kept_bytes, history.runs.large_bytes), history.runs.separates_large)
+        kept = Kept(index, *versions, (history.small_bytes, history.lineages.large_bytes))
         if index > self._kept[-1].index:
-            if not kept.separates_large:
-                self._last_joint_version = kept.version
+            if not history.replaced.records_details:
+                self._last_without_details = kept.version
             if self.has_history:
                 self._check_forgotten(kept)
             self._kept.append(kept)
@@ -107,8 +107,6 @@ class HistoryChecker:
             raise Violation(f"changes were forgotten too early: {kept}")
         if kept.first_with_content == self._kept[-1].first_with_content:
             return
-        if kept.first_with_content == self._model.last_forgotten + 1 and not kept.separates_large:
-            return
         # The writes of an entry may be forgotten together.
         last_forgotten = self._model.changes[kept.first_with_content - 1]
         needed_bytes, oldest = 0, kept.version
@@ -121,12 +119,12 @@ class HistoryChecker:
             if version not in self._model.links or self._loss_of(version, kept):
                 content = change.left.content if change.what is EventKind.APPEND else change.written
                 # A small file that doesn't fit as a whole still costs what was appended.
-                own_bytes = self._charge_for(change.written, version, kept) if len(content) <= PIECE_BYTES else 0
-                needed_bytes += max(self._charge_for(content, version, kept), own_bytes)
+                own_bytes = self._charge_for(change.written) if len(content) <= PIECE_BYTES else 0
+                needed_bytes += max(self._charge_for(content), own_bytes)
         if needed_bytes > self._limits.content_bytes:
             return
         replaced_bytes = sum(
-            self._charge_for(content, by, kept)
+            self._charge_for(content)
             for version, (by, content) in self._model.replaced.items()
             if version < kept.first_with_content and oldest <= by <= kept.version and version not in self._model.moved
         )
@@ -134,10 +132,9 @@ class HistoryChecker:
         if is_recent or replaced_bytes <= self._limits.content_bytes:
             raise Violation(f"contents were forgotten too early, as they take {needed_bytes} bytes: {kept}")
 
-    def _charge_for(self, content: bytes, version: int, kept: Kept) -> int:
+    def _charge_for(self, content: bytes) -> int:
         """Return the most that content can take of the budget for small content."""
-        is_exempt = len(content) > PIECE_BYTES or (version > self._last_joint_version and self._is_too_large(content))
-        return 0 if kept.separates_large and is_exempt else len(content)
+        return 0 if len(content) > PIECE_BYTES or self._is_too_large(content) else len(content)
 
     def _is_too_large(self, content: bytes) -> bool:
         return len(content) + CHANGE_BYTES > self._limits.content_bytes
@@ -172,15 +169,13 @@ class HistoryChecker:
     def _may_lack(self, version: int, kept: Kept) -> bool:
         """Return whether a version may be gone although its change, or the one that replaced it, isn't."""
         model = self._model
-        if not kept.separates_large or version not in model.changes:
+        if version not in model.changes:
             return False
         if self.limits_vary or self._shares_purged(version):
             return True
         change = model.changes[version]
         if self._is_too_large(change.written) and version not in model.links:
             return True
-        if version <= self._last_joint_version and version in model.replaced and self._may_be_large(change.written):
-            return True  # The upgrade may have counted its content twice.
         if any(
             each > version and self._may_be_large(model.changes[each].written)
             for each in model.equal_copies
@@ -211,6 +206,19 @@ class HistoryChecker:
             is_lacking = change.content is None and change.version >= history.first_with_content
             if is_lacking and not self._may_lack(change.version, self._kept[-1]):
                 raise Violation(f"server {server_id} has forgotten the content of version {change.version} too early")
+        self._check_details(server_id, history)
+
+    def _check_details(self, server_id: int, history: History) -> None:
+        """Check the date and attributes of each earlier version that can be read."""
+        model = self._model
+        for version, (by, _) in model.replaced.items():
+            if by <= self._last_without_details or version not in model.changes or version in model.kept.purged:
+                continue
+            name, left = model.changes[version].name, model.changes[version].left
+            if by < history.next_version and (file := history.file(version) or history.replaced_file(name, version)):
+                file = history.with_details(name, file)
+                if (file.modified_us, file.attributes) != (left.modified_us, left.stored_attributes):
+                    raise Violation(f"server {server_id} remembers other attributes or dates of version {version}")
 
     # Called as clients get replies
 

@@ -43,7 +43,7 @@ from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import decompress_block
 from fileserver.store.formats.fields import check_proposal
 from fileserver.store.formats.writes import Writes
-from fileserver.store.tables.history.history import WRITES_MAX, History
+from fileserver.store.tables.history.replaced import WRITES_MAX
 
 BATCH_MARK: Final = b"\1"
 _HEAD: Final = struct.Struct("<BI")
@@ -197,11 +197,6 @@ _FORMAT_WITHOUT_CLIENTS: Final = 3
 def upgrade_header(fields: list[Any]) -> list[Any]:
     """Convert a snapshot's header from format 3 to format 4. Format 3 has only stagings and files."""
     return [4, *fields[1:], 0] if fields[:1] == [_FORMAT_WITHOUT_CLIENTS] else fields
-
-
-def is_stale(history: History) -> bool:
-    """Return whether to ignore the rows and runs of a history. Release 0.2.0 kept them when history_bytes became 0."""
-    return history.first_version == history.next_version
 
 
 def content_in_result(content: Any) -> Any:

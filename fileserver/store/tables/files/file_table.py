@@ -239,21 +239,24 @@ class FileTable:
         contents: Sequence[bytes],
         attributes: Sequence[Attributes],
         modified_us: int,
-    ) -> tuple[list[int], list[int], list[Content]]:
-        """Create or replace small files, and return the versions, sizes and content that they had.
+    ) -> tuple[list[int], list[int], list[Content], list[int], list[Attributes]]:
+        """Create or replace small files, and return the versions, sizes, content, dates and attributes that they had.
 
         The files get the versions after ``version``. ``deadlines`` and ``attributes`` may be empty if none has any.
         """
         files, is_plain, place = self.files, not (deadlines or attributes or self.views), -1
-        old_versions, old_sizes = [0] * len(names), [0] * len(names)
+        count = len(names)
+        old_versions, old_sizes, old_dates = [0] * count, [0] * count, [0] * count
+        all_old_attributes: list[Attributes] = [()] * count
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
         for name in names:
-            old_version, old_deadline_us, old_size, old_content, old_attributes, _ = files.get(name, NO_FILE)
+            old_version, old_deadline_us, old_size, old_content, old_attributes, old_date_us = files.get(name, NO_FILE)
             place += 1  # `enumerate` and `zip` are slower.
             version += 1
             old_versions[place] = old_version
             old_sizes[place] = old_size
             old_contents[place] = old_content
+            old_dates[place] = old_date_us
             content = contents[place]
             size = len(content)
             if is_plain and old_version and not old_deadline_us and not old_attributes and type(old_content) is bytes:
@@ -266,9 +269,10 @@ class FileTable:
             else:
                 deadline_us, own = deadlines[place] if deadlines else 0, attributes[place] if attributes else ()
                 self.put(name, (version, deadline_us, size, content, own, modified_us))
+                all_old_attributes[place] = old_attributes
                 self.digest -= version - old_version  # All versions are added below.
         self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
-        return old_versions, old_sizes, old_contents
+        return old_versions, old_sizes, old_contents, old_dates, all_old_attributes
 
     def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
         """Replace a file's content by equal content."""

@@ -1,120 +1,71 @@
 """The most recent changes with their contents, the same on every server.
 
 Theory of operation
-    Every version is one change, so the history is a row without gaps, and a version tells a change's place in it.
+    Every version is one change, so the history has no gaps, and a version tells a change's place in it. The changes
+    are in `slots`, and what they have replaced is in `replaced`.
 
     The history shares content with the files. Small content that a change has written is one ``bytes`` object in both.
-    Appends, copies, renames and large content are in *runs* (:mod:`fileserver.store.tables.history.runs`).
-
-    Most changes are plain writes that come in batches. They are kept by batch, as a :data:`WritesRow`, which costs
-    next to nothing. Every other change is a row of its own.
+    Appends, copies, renames and large content are in `lineages`.
 
     There are two budgets, each of `limit_bytes`, so that large content never displaces small content:
 
     * Changes and their small content. The oldest changes go first, except that the last `changes_min` are always
       known.
-    * Large content that no file has any more. The run that has ended first goes first, and its changes stay.
+    * Large content that no file has any more. The lineage that has ended first goes first, and its changes stay.
 
     What patches have replaced has a third, smaller budget, so that a busy database displaces neither.
 
-    Content that exceeds a budget by itself isn't kept at all. All of this follows from the log alone, so it is the same
+    Content that exceeds a budget by itself isn't held at all. All of this follows from the log alone, so it is the same
     on every server.
 
-    Each row also has the content that its changes have replaced or removed, so a version stays readable after its own
-    change has gone. Nearly every write replaces something, and hardly any of that is ever read. So there is no index to
-    maintain: the replaced versions are packed into one byte string, which a read searches.
-
-    Replaced content stays as long as its row, unless it is large and its run goes earlier. Small replaced content may
-    exceed the content of the changes, much of which it shares, by the limit. Beyond that, changes go too, but only
-    after `GRACE_US`: otherwise watchers would miss a large deletion.
-
-    Before `separate_large`, which comes with cluster version 3, only appends make runs, and all content is small.
+    A replaced version stays as long as the change that replaced it, unless it is large and its lineage goes earlier.
+    Small replaced content and attributes may exceed the content of the changes, much of which they share, by the limit.
+    Beyond that, changes go too, but only after `GRACE_US`: otherwise watchers would miss a large deletion.
 
 Invariants
-    ``first_version <= first_with_content``. The changes from ``first_version`` on are kept. None before
+    ``first_version <= first_with_content``. The changes from ``first_version`` on are held. None before
     ``first_with_content`` has its content; a later one lacks it only for the reasons above, or after `forget_deleted`
-    or a purge. Both are the first versions of rows. No run outlasts the last change that refers to it.
+    or a purge. Both are the first versions of slots. No lineage outlasts the last change that refers to it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice, repeat, takewhile
-from struct import Struct
-from typing import Final, TypeAlias
+from collections.abc import Iterator, Sequence
+from copy import copy
+from itertools import islice, pairwise, takewhile
+from typing import Final
 
 import attrs
 
 from fileserver.model.contents import PIECE_BYTES, Content, pieces_of, size_of
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
-from fileserver.store.tables.files.stored_file import StoredFile
-from fileserver.store.tables.history.runs import PIECE_BYTES_MIN, Run, RunTable
+from fileserver.model.files import Attributes, File, Name
+from fileserver.store.tables.history.lineages import PIECE_BYTES_MIN, Lineage, LineageTable
+from fileserver.store.tables.history.replaced import WRITES_MAX, Replaced, ReplacedTable
+from fileserver.store.tables.history.slots import (
+    CHANGE_BYTES,
+    OneChange,
+    Slot,
+    StoredSlot,
+    as_slot,
+    find_name,
+    names_in,
+)
 from fileserver.store.tables.history.transaction_spans import TransactionSpans
 
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
 CHANGES_MIN: Final = 1000
-CHANGE_BYTES: Final = 150
-"""What a change takes besides its content, about."""
 GRACE_US: Final = 5_000_000
 EDITED_SHARE: Final = 8
 """The budget for what patches have replaced is this part of the limit."""
-WRITES_MAX: Final = 256
-"""The most changes in one row."""
-ROWS_DROPPED: Final = 256
-"""Old rows are dropped together, because that moves all others."""
-WRITES_FIELDS: Final = 6
-"""The length of a `WritesRow`, which tells it from a `ChangeRow`."""
-_NAMES_PER_ROW: Final = 10
-"""Looking at a row takes as long as comparing this many names."""
+SLOTS_DROPPED: Final = 256
+"""Old slots are dropped together, because that moves all others."""
+_NAMES_PER_SLOT: Final = 10
+"""Looking at a slot takes as long as comparing this many names."""
 _NAMES_PER_STEP: Final = 1000
-_KINDS: Final = {int(kind): kind for kind in EventKind}
-_VERSIONS: Final = tuple(Struct(f">{count}Q") for count in range(WRITES_MAX + 1))
-"""The packed form of each number of versions. Big-endian, because a search is fastest if the last byte varies most."""
-_VERSION_BYTES: Final = _VERSIONS[1].size
-
-ChangeRow: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int, bytes]
-"""Kind, name, content, start, end, deadline, clock, client.
-
-The content may be the number of a run, of which the change's own slice is from start to end. It is None when it is
-gone. Rows are plain tuples for the same reason as :data:`fileserver.store.tables.files.stored_file.StoredFile`.
-"""
-WritesRow: TypeAlias = tuple[
-    tuple[Name, ...], tuple[Content | None, ...] | None, tuple[int, ...], int, tuple[int, ...], tuple[bytes, ...]
-]
-"""Names, content, sizes, clock, deadlines and clients of consecutive writes. The last two may be empty if all are."""
-Row: TypeAlias = ChangeRow | WritesRow
-_Replaced: TypeAlias = tuple[tuple[Content, ...], int]
-"""The content that each change of a row has replaced, and the sum of its sizes."""
-_NOTHING: Final[_Replaced] = (), 0
-
-
-def _changes_in(row: Row) -> int:
-    return len(row[0]) if len(row) == WRITES_FIELDS else 1
-
-
-def _cost_of(row: ChangeRow) -> int:
-    """Return what a change takes, without its run. Names in a `WritesRow` are short, and part of `CHANGE_BYTES`."""
-    _, name, content, start, end, _, _, _ = row
-    own_bytes = 0 if content is None or isinstance(content, int) else end - start
-    return CHANGE_BYTES + max(len(name) - SHORT_NAME_BYTES_MAX, 0) + own_bytes
-
-
-def _writes_in(row: WritesRow, first_version: int, start: int = 0, end: int = WRITES_MAX) -> Iterator[Event]:
-    """Yield the changes of a row from the offset ``start`` to before ``end``."""
-    names, contents, sizes, clock_us, deadlines, clients = row
-    for offset in range(start, min(end, len(names))):
-        yield Event(
-            first_version + offset,
-            EventKind.WRITE,
-            names[offset],
-            sizes[offset],
-            deadlines[offset] if deadlines else 0,
-            clock_us,
-            clients[offset] if clients else b"",
-            None if contents is None else contents[offset],
-        )
+_WRITE: Final = int(EventKind.WRITE)
+_APPEND: Final = int(EventKind.APPEND)
 
 
 @attrs.define(eq=False, repr=False)
@@ -122,268 +73,192 @@ class History:
     """The changes of one store. The attributes are for reading only."""
 
     limit_bytes: int = HISTORY_BYTES_DEFAULT
-    """How much small content is kept, and also how much large content; 0 to keep no history."""
+    """How much small content is held, and also how much large content; 0 to keep no history."""
     changes_min: int = CHANGES_MIN
     """How many of the last changes are known in any case."""
     first_version: int = attrs.field(default=1, init=False)
     """The oldest change that is known."""
     first_with_content: int = attrs.field(default=1, init=False)
     next_version: int = attrs.field(default=1, init=False)
-    _rows_bytes: int = attrs.field(default=0, init=False)
-    """What the changes from `first_with_content` on take, without their runs."""
-    rows: list[Row] = attrs.field(factory=list, init=False)
+    _slots_bytes: int = attrs.field(default=0, init=False)
+    """What the changes from `first_with_content` on take, without their lineages."""
+    _slots: list[StoredSlot] = attrs.field(factory=list, init=False)
     _starts: list[int] = attrs.field(factory=list, init=False)
-    """The first version of each row."""
-    _replaced: list[_Replaced] = attrs.field(factory=list, init=False)
-    """What each row has replaced."""
-    _replaced_versions: bytearray = attrs.field(factory=bytearray, init=False)
-    """The version that each change from `first_version` on has replaced; 0 for none."""
-    replaced_bytes: int = attrs.field(default=0, init=False)
-    """The size of the replaced content, without runs."""
+    """The first version of each slot."""
     _gone: int = attrs.field(default=0, init=False)
-    """How many of the first rows have no content any more."""
-    runs: RunTable = attrs.field(factory=RunTable, init=False)
-    replaced_runs: dict[int, tuple[int, int]] = attrs.field(factory=dict, init=False)
-    """By change: the run and the size of what it has replaced, if its row has empty content instead."""
-    transactions: TransactionSpans | None = attrs.field(default=None, init=False)
-    """None until `record_transactions`."""
-    keeps_replaced: bool = attrs.field(default=False, init=False)
+    """How many of the first slots have no content any more."""
+    lineages: LineageTable = attrs.field(factory=LineageTable, init=False)
+    replaced: ReplacedTable = attrs.field(factory=ReplacedTable, init=False)
+    transactions: TransactionSpans = attrs.field(factory=TransactionSpans, init=False)
     purged: dict[int, int] = attrs.field(factory=dict, init=False)
     """Versions that an admin has removed, which mustn't be read from here either; each with the next change then."""
 
     @property
-    def kept_bytes(self) -> int:
+    def small_bytes(self) -> int:
         """What the changes and their small content take."""
-        return self._rows_bytes + self.runs.small_bytes
+        return self._slots_bytes + self.lineages.small_bytes
 
     @property
     def size_bytes(self) -> int:
         """About what the whole history takes. Replaced content is mostly that of earlier changes."""
-        return max(self.kept_bytes, self.replaced_bytes) + self.runs.large_bytes + self.runs.edited_bytes
+        return max(self.small_bytes, self.replaced.size_bytes) + self.lineages.large_bytes + self.lineages.edited_bytes
 
     # Recording. Each method gives the change the next version.
 
     def restart(self, version: int) -> None:
         """Forget everything; the next change has this version."""
-        self.rows.clear()
-        self._starts.clear()
-        self._replaced.clear()
-        self._replaced_versions.clear()
-        self._gone = 0
-        self.runs = RunTable(self.runs.separates_large, self.runs.last_number)
-        self.replaced_runs.clear()
-        self.purged.clear()
-        self._rows_bytes = self.replaced_bytes = 0
+        self._slots, self._starts, self.purged = [], [], {}
+        self._gone = self._slots_bytes = 0
+        self.lineages = LineageTable(self.lineages.last_number)
+        self.replaced = ReplacedTable(version, self.replaced.records_details)
         self.first_version = self.first_with_content = self.next_version = version
-        self._trim_transactions()
+        self.transactions.drop_before(version)
 
-    def record_transactions(self) -> None:
-        """Record transactions from now on, unless that is done already. All earlier changes count as one."""
-        if self.transactions is None:
-            self.transactions = TransactionSpans()
-            self.transactions.add(self.first_version, self.next_version - 1)
-
-    def keep_replaced(self) -> None:
-        """Keep replaced content from now on."""
-        self.keeps_replaced = True
-
-    def separate_large(self, version_of: Callable[[Name], int]) -> None:
-        """Give large content its own budget, unless it has one. ``version_of`` returns 0 if there is no such file."""
-        if self.runs.separates_large:
+    def add_replaced(self, name: Name, old: File, lineage: int = 0) -> None:
+        """Note that the next change replaces or removes a file. ``lineage`` is from `detach`, for a move."""
+        if not (lineage or self._fits(old.size)):
             return
-        earlier = self.runs
-        runs = self.runs = RunTable(separates_large=True, last_number=earlier.last_number)
-        for number, run in earlier.by_number.items():
-            runs.add(run, number)
-        for place, row in enumerate(islice(self.rows, self._gone, None), self._gone):
-            if len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
-                version, name, size = self._starts[place], row[1], row[4]
-                owner = name if version_of(name) == version else None
-                number = runs.add(Run(row[2], size, size, version, owner))
-                self.rows[place] = (*row[:2], number, *row[3:])
-                self._rows_bytes -= size
-        ropes = [
-            (change, content)
-            for first, (contents, _) in zip(self._starts, self._replaced, strict=True)
-            if tuple in map(type, contents)
-            for change, content in enumerate(contents, first)
-            if isinstance(content, tuple)
-        ]
-        for change, content in ropes:
-            version, size = self._take_replaced(change), size_of(content)
-            number = self._run_with(version) or runs.add(Run(content, size, size, change, None))
-            runs.replace(number, runs.by_number[number]._replace(last_version=change))
-            self.replaced_runs[change] = number, size
-
-    def add_replaced(self, name: Name, old: StoredFile, run: int = 0) -> None:
-        """Note that the next change replaces or removes a file. ``run`` is from `detach`, if its content has moved."""
-        version, _, size, content, _, _ = old
-        if not self.keeps_replaced or not self.limit_bytes or not (run or self._fits(size)):
-            return
-        if not run and self.runs.is_large(content):
-            run = self.runs.of_file(name, content, size, self.next_version)
-        if run:
-            self.runs.refer_to(run, self.next_version)
-            self.replaced_runs[self.next_version] = run, size
+        content, size = old.content, old.size
+        if lineage or isinstance(content, tuple):
+            lineage = lineage or self.lineages.of_file(name, content, size, self.next_version)
+            self.lineages.refer_to(lineage, self.next_version)
+            self.replaced.in_lineages[self.next_version] = lineage, size
             content, size = b"", 0
-        self._replaced.append(((content,), size))
-        self._replaced_versions += _VERSIONS[1].pack(version)
-        self.replaced_bytes += size
+        self.replaced.add((old.version,), (content,), size, (old.modified_us,), (old.attributes,))
 
     def add_writes(
-        self, row: WritesRow, old_versions: Sequence[int], old_sizes: Sequence[int], old_contents: Sequence[Content]
+        self,
+        run: StoredSlot,
+        old_versions: Sequence[int],
+        old_sizes: Sequence[int],
+        old_contents: Sequence[Content],
+        old_dates: Sequence[int],
+        old_attributes: Sequence[Attributes],
     ) -> None:
-        """Add writes of at most `PIECE_BYTES` each, with what they have replaced."""
-        names, contents, sizes, clock_us, deadlines, clients = row
+        """Add the fields of a `WriteRun`, with what the writes have replaced. Nearly every batch comes here."""
+        names, contents, sizes, clock_us, deadlines, clients = run
         size, count, version = sum(sizes), len(names), self.next_version
-        if size > PIECE_BYTES or count > WRITES_MAX:  # A row has to fit into a chunk of a snapshot.
-            assert contents is not None, "the writes are new"
-            for half in (slice(count // 2), slice(count // 2, None)):
-                row = names[half], contents[half], sizes[half], clock_us, deadlines[half], clients[half]
-                self.add_writes(row, old_versions[half], old_sizes[half], old_contents[half])
-            return
         charged_bytes, old_bytes = size + CHANGE_BYTES * count, sum(old_sizes)
-        may_not_fit = charged_bytes + old_bytes > self.limit_bytes > 0
-        if self.runs.separates_large and (may_not_fit or tuple in map(type, old_contents)):
-            self._add_one_by_one(row, map(File, old_versions, repeat(0), old_sizes, old_contents))
-            return
-        if self.runs.current:
-            for name in self.runs.current.keys() & names:
-                self._end_run(name)
-        self.next_version = version + count
-        if self.limit_bytes:  # Every batch passes through here, so `_add` is inlined.
-            self.rows.append(row)
+        if not self.limit_bytes:
+            self.next_version += count
+        elif size > PIECE_BYTES or count > WRITES_MAX:  # A slot has to fit into a chunk of a snapshot.
+            for half in (slice(count // 2), slice(count // 2, None)):
+                run = names[half], contents[half], sizes[half], clock_us, deadlines[half], clients[half]
+                self.add_writes(
+                    run, old_versions[half], old_sizes[half], old_contents[half], old_dates[half], old_attributes[half]
+                )
+        elif charged_bytes + old_bytes > self.limit_bytes or tuple in map(type, old_contents):
+            for at, name in enumerate(names):  # Some content may not fit, or needs a lineage.
+                if old_versions[at]:
+                    old = File(old_versions[at], 0, old_sizes[at], old_contents[at], old_attributes[at], old_dates[at])
+                    self.add_replaced(name, old)
+                new = File(version + at, deadlines[at] if deadlines else 0, sizes[at], contents[at])
+                self.add_write(name, new, clock_us, clients[at] if clients else b"")
+        else:
+            if self.lineages.current:
+                for name in self.lineages.current.keys() & names:
+                    self._end_lineage(name)
+            self._slots.append(run)
             self._starts.append(version)
-            self._rows_bytes += charged_bytes
-            self._replaced_versions += _VERSIONS[count].pack(*old_versions)
-            if self.keeps_replaced:
-                self._replaced.append((tuple(old_contents), old_bytes))
-                self.replaced_bytes += old_bytes
-            else:
-                self._replaced.append(_NOTHING)
-
-    def _add_one_by_one(self, row: WritesRow, replaced: Iterable[File]) -> None:
-        for event, old in zip(_writes_in(row, 0), replaced, strict=True):
-            assert event.content is not None, "the writes are new"
-            if old.version:
-                self.add_replaced(event.name, old)
-            file = File(self.next_version, event.deadline_us, event.size, event.content)
-            self.add_write(event.name, file, event.clock_us, event.client)
+            self._slots_bytes += charged_bytes
+            self.replaced.add(old_versions, old_contents, old_bytes, old_dates, old_attributes)  # type: ignore[arg-type]
+            self.next_version += count
 
     def add_write(self, name: Name, file: File, clock_us: int, client: bytes) -> None:
         """Add a change that has given a file new content."""
         content = file.content if self._fits(file.size) else None
-        if content is not None and self.runs.is_large(content):
+        if type(content) is tuple:
             self.add_link(name, file, clock_us, client)
             return
-        self._end_run(name)
-        self._add((int(EventKind.WRITE), name, content, 0, file.size, file.deadline_us, clock_us, client))
+        self._end_lineage(name)
+        self._add(OneChange(name, _WRITE, clock_us, client, file.deadline_us, end=file.size, content=content))
 
-    def add_link(self, name: Name, file: File, clock_us: int, client: bytes, run: int = 0) -> None:
-        """Add a write whose content costs nothing while the file has it. ``run`` is from `detach`, for a move."""
-        self._end_run(name)
-        if run:
-            self.runs.refer_to(run, self.next_version, name)
+    def add_link(self, name: Name, file: File, clock_us: int, client: bytes, lineage: int = 0) -> None:
+        """Add a write whose content costs nothing while the file has it. ``lineage`` is from `detach`, for a move."""
+        self._end_lineage(name)
+        if lineage:
+            self.lineages.refer_to(lineage, self.next_version, name)
         elif self.limit_bytes:
-            run = self.runs.of_file(name, file.content, file.size, self.next_version)
-        self._add((int(EventKind.WRITE), name, run, 0, file.size, file.deadline_us, clock_us, client))
+            lineage = self.lineages.of_file(name, file.content, file.size, self.next_version)
+        self._add(OneChange(name, _WRITE, clock_us, client, file.deadline_us, end=file.size, lineage=lineage))
 
     def detach(self, name: Name, file: File) -> int:
-        """Take the run from a file whose content moves to another version, and return it for `add_link`."""
+        """Take the lineage from a file whose content moves to another version, and return it for `add_link`."""
         if not self.limit_bytes:
             return 0
-        self.runs.of_file(name, file.content, file.size, self.next_version)
-        return self.runs.current.pop(name)
+        self.lineages.of_file(name, file.content, file.size, self.next_version)
+        return self.lineages.current.pop(name)
 
-    def add_append(self, name: Name, file: File, start: int, clock_us: int, client: bytes) -> None:
-        """Add an append that has led to this file, whose size was ``start`` before."""
-        runs, number = self.runs, None
-        if self.limit_bytes and self._fits(file.size - start):
-            number = runs.of_file(name, file.content, start, self.next_version)
-            runs.replace(number, Run(file.content, runs.by_number[number].start, file.size, self.next_version, name))
-        elif (run := runs.current.get(name)) is not None:
-            runs.replace(run, runs.by_number[run]._replace(content=file.content, start=file.size, end=file.size))
-        self._add((int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client))
+    def add_append(self, name: Name, old: File | None, new: File, clock_us: int, client: bytes) -> None:
+        """Add an append, which replaces no content, but the date and some attributes."""
+        lineages, number, start = self.lineages, 0, old.size if old else 0
+        if old and self.limit_bytes and self.replaced.records_details:
+            self.replaced.add((old.version,), (None,), 0, (old.modified_us,), (old.attributes,))
+        if self._fits(new.size - start):
+            number = lineages.of_file(name, new.content, start, self.next_version)
+            charged_from = lineages.by_number[number].start
+            lineages.replace(number, Lineage(new.content, charged_from, new.size, self.next_version, name))
+        elif current := lineages.current.get(name):
+            uncharged = lineages.by_number[current]._replace(content=new.content, start=new.size, end=new.size)
+            lineages.replace(current, uncharged)
+        self._add(OneChange(name, _APPEND, clock_us, client, new.deadline_us, start, new.size, lineage=number))
 
     def add_edit(self, name: Name, old: File, new: File, own_bytes: int, clock_us: int, client: bytes) -> None:
-        """Add a change that has kept some of a file's content. Only the old version holds ``own_bytes``."""
+        """Add a change that has left some of a file's content. Only the old version holds ``own_bytes``."""
         own_bytes += PIECE_BYTES_MIN * len(pieces_of(old.content))
         if own_bytes > self.limit_bytes // EDITED_SHARE:
             self.add_replaced(name, old)
             self.add_write(name, new, clock_us, client)
             return
-        runs, number = self.runs, self.detach(name, old)
+        lineages, number = self.lineages, self.detach(name, old)
         self.add_replaced(name, old, number)
         self.add_link(name, new, clock_us, client)
-        ended = runs.by_number[number]._replace(name=None, successor=runs.current[name], own_bytes=own_bytes)
-        runs.replace(number, ended)
+        ended = lineages.by_number[number]._replace(name=None, successor=lineages.current[name], own_bytes=own_bytes)
+        lineages.replace(number, ended)
 
-    def note_compacted(self, name: Name, content: Content, freed_bytes: int) -> None:
+    def share_content(self, name: Name, content: Content, freed_bytes: int = 0) -> None:
         """Share a file's content again after it was replaced by equal content. Earlier versions hold what is freed."""
-        runs = self.runs
-        if (number := runs.current.get(name)) is not None:
-            runs.replace(number, runs.by_number[number]._replace(content=content))
-            if (earlier := runs.predecessors.get(number)) is not None:
-                run = runs.by_number[earlier]
-                runs.replace(earlier, run._replace(own_bytes=run.own_bytes + freed_bytes))
+        lineages = self.lineages
+        if (number := lineages.current.get(name)) is not None:
+            lineages.replace(number, lineages.by_number[number]._replace(content=content))
+            if (earlier := lineages.predecessors.get(number)) is not None:
+                lineage = lineages.by_number[earlier]
+                lineages.replace(earlier, lineage._replace(own_bytes=lineage.own_bytes + freed_bytes))
 
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
         """Add a deletion or an expiry."""
-        self._end_run(name)
-        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client))
+        self._end_lineage(name)
+        self._add(OneChange(name, int(kind), clock_us, client, content=b""))
 
-    def share_content(self, name: Name, version: int, content: Content) -> None:
-        """Share the content of a file with this version again, after it was replaced by equal content."""
-        place = bisect_right(self._starts, version) - 1
-        row = self.rows[place] if place >= self._gone else None
-        if (number := self.runs.current.get(name)) is not None:
-            self.runs.replace(number, self.runs.by_number[number]._replace(content=content))
-        elif row is not None and len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
-            self.rows[place] = (*row[:2], content, *row[3:])
-
-    def _add(self, row: ChangeRow) -> None:
+    def _add(self, change: OneChange) -> None:
         if self.limit_bytes:
-            self._append(row, self.next_version)
-            self._rows_bytes += _cost_of(row)
+            self._slots.append(tuple(change))
+            self._starts.append(self.next_version)
+            self._slots_bytes += change.charged_bytes()
+            self.replaced.fill(self.next_version + 1)
         self.next_version += 1
 
-    def _append(self, row: Row, version: int) -> None:
-        self.rows.append(row)
-        self._starts.append(version)
-        if len(self._replaced) < len(self.rows):  # Otherwise `add_replaced` has begun this row.
-            self._replaced.append(_NOTHING)
-            self._replaced_versions += bytes(_VERSION_BYTES * _changes_in(row))
-
     def _fits(self, size: int) -> bool:
-        """Return whether content can be kept without displacing everything else, and then itself."""
-        return size + CHANGE_BYTES <= self.limit_bytes or not self.runs.separates_large
+        """Return whether content can be held without displacing everything else, and then itself."""
+        return size + CHANGE_BYTES <= self.limit_bytes
 
-    def _run_with(self, version: int) -> int:
-        """Return the run that has the content of a change; 0 if there is none."""
-        if version < self.first_with_content:
-            return 0
-        row = self.rows[bisect_right(self._starts, version) - 1]
-        is_in_run = len(row) != WRITES_FIELDS and isinstance(row[2], int) and row[2] in self.runs.by_number
-        return row[2] if is_in_run else 0  # type: ignore[return-value]
-
-    def _end_run(self, name: Name) -> None:
-        runs = self.runs
-        if (number := runs.current.get(name)) is None:
+    def _end_lineage(self, name: Name) -> None:
+        lineages = self.lineages
+        if (number := lineages.current.get(name)) is None:
             return
-        run = runs.by_number[number]
-        if self._fits(run.end):
-            runs.replace(runs.current.pop(name), run._replace(name=None))
+        lineage = lineages.by_number[number]
+        if self._fits(lineage.end):
+            lineages.replace(lineages.current.pop(name), lineage._replace(name=None))
         else:
-            runs.remove(number)
+            lineages.remove(number)
 
     # Forgetting
 
     def next_trim_us(self) -> int | None:
         """Return when `trim` has to be called even if nothing changes; None if never."""
-        if self.replaced_bytes <= self.limit_bytes + self.kept_bytes:
+        if self.replaced.size_bytes <= self.limit_bytes + self.small_bytes:
             return None
-        row = self.rows[self._gone]
-        return (row[3] if len(row) == WRITES_FIELDS else row[6]) + GRACE_US
+        return as_slot(self._slots[self._gone]).clock_us + GRACE_US
 
     def trim(self, clock_us: int, last_version: int = 0) -> None:
         """Drop what exceeds the limits at this time. Call this after every batch.
@@ -393,68 +268,40 @@ class History:
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return
-        runs = self.runs
-        if runs.large_bytes:
-            runs.trim_large(self.limit_bytes, last_version)
-        if runs.edited_bytes:
-            runs.trim_edited(self.limit_bytes // EDITED_SHARE)
-        rows, replaced = self.rows, self._replaced
-        while (
-            self._rows_bytes + runs.small_bytes > self.limit_bytes
-            or (self.first_with_content <= last_version and not self.runs.separates_large)
-            or (
-                self.replaced_bytes > self.limit_bytes  # This saves a call for most batches.
-                and (self.next_trim_us() or clock_us + 1) <= clock_us
-            )
+        lineages = self.lineages
+        if lineages.large_bytes:
+            lineages.trim_large(self.limit_bytes, last_version)
+        if lineages.edited_bytes:
+            lineages.trim_edited(self.limit_bytes // EDITED_SHARE)
+        while self._slots_bytes + lineages.small_bytes > self.limit_bytes or (
+            self.replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
+            and (self.next_trim_us() or clock_us + 1) <= clock_us
         ):
-            row = rows[self._gone]
-            if len(row) == WRITES_FIELDS:
-                names, _, sizes, written_us, deadlines, clients = row
-                rows[self._gone] = names, None, sizes, written_us, deadlines, clients
-                self._rows_bytes -= sum(sizes) + CHANGE_BYTES * len(sizes)
-                self.first_with_content += len(sizes)
-                if self.replaced_runs:  # Writes from before `separate_large` may have some.
-                    self._release_replaced(range(self.first_with_content - len(sizes), self.first_with_content))
-            else:
-                self._drop_content(self._gone, row)
-                self.first_with_content += 1
-            self.replaced_bytes -= replaced[self._gone][1]
-            replaced[self._gone] = _NOTHING
-            self._gone += 1
-        if self._gone < ROWS_DROPPED:
+            self._drop_oldest_content()
+        if self._gone < SLOTS_DROPPED:
             return
-        known = min(self._gone, bisect_right(self._starts, self.next_version - self.changes_min) - 1)
-        if known >= ROWS_DROPPED:
-            del self.rows[:known], self._starts[:known], replaced[:known]
-            del self._replaced_versions[: self._offset_of(self._start(0))]
-            self._gone -= known
+        count = min(self._gone, self._place_of(self.next_version - self.changes_min))
+        if count >= SLOTS_DROPPED:
+            del self._slots[:count], self._starts[:count]
+            self._gone -= count
             self.first_version = self._start(0)
-            self._trim_transactions()
+            self.replaced.drop_before(self.first_version)
+            self.transactions.drop_before(self.first_version)
             for version in [*takewhile(lambda each: self.purged[each] < self.first_version, self.purged)]:
                 del self.purged[version]
 
-    def _trim_transactions(self) -> None:
-        if self.transactions is not None:
-            self.transactions.drop_before(self.first_version)
-
-    def _start(self, row: int) -> int:
-        return self._starts[row] if row < len(self._starts) else self.next_version
-
-    def _offset_of(self, change: int) -> int:
-        return _VERSION_BYTES * (change - self.first_version)
-
-    def _drop_content(self, place: int, row: ChangeRow) -> None:
-        version = self._starts[place]
-        self._rows_bytes -= _cost_of(row)
-        if isinstance(row[2], int):
-            self.runs.release(row[2], version, row[4])
-        if version in self.replaced_runs:
-            self._release_replaced((version,))
-        self.rows[place] = (*row[:2], None, *row[3:])
-
-    def _release_replaced(self, versions: Iterable[int]) -> None:
-        for version in sorted(self.replaced_runs.keys() & versions):
-            self.runs.release(self.replaced_runs.pop(version)[0], version)
+    def _drop_oldest_content(self) -> None:
+        slot, start, end = as_slot(self._slots[self._gone]), self.first_with_content, self._start(self._gone + 1)
+        self._slots[self._gone] = slot.without_content()
+        self._slots_bytes -= slot.charged_bytes()
+        self._gone, self.first_with_content = self._gone + 1, end
+        if type(slot) is OneChange:
+            self.lineages.release(slot.lineage, start, slot.end)
+        self.replaced.release(start, end)
+        if in_lineages := self.replaced.in_lineages:
+            for change in filter(in_lineages.__contains__, range(start, end)):
+                lineage, _ = in_lineages.pop(change)
+                self.lineages.release(lineage, change)
 
     def purge(self, version: int, until: int) -> None:
         """Hide a version that the change ``until`` has replaced. Its content stays."""
@@ -463,10 +310,8 @@ class History:
 
     def drop_written(self, change: int, now: int) -> None:
         """Drop the content of a change for a purge at the version ``now``."""
-        place = bisect_right(self._starts, change) - 1
-        row = self.rows[place]
-        if len(row) != WRITES_FIELDS and isinstance(row[2], int):
-            self._drop_run(row[2], change, now)
+        if lineage := self.lineage_of(change):
+            self._drop_lineage(lineage, change, now)
         elif content := self.content(change):
             self._forget_write(change)
         elif content is not None:  # An empty file has no secret for which a watch would have to end.
@@ -474,216 +319,167 @@ class History:
 
     def drop_replaced(self, change: int, now: int) -> None:
         """Drop what a change has replaced for a purge at the version ``now``."""
-        version = self._take_replaced(change)
-        _VERSIONS[1].pack_into(self._replaced_versions, self._offset_of(change), 0)
-        if change in self.replaced_runs:
-            self._drop_run(self.replaced_runs[change][0], version, now)
+        old = self.replaced[change]
+        self.replaced[change] = Replaced(content=None if old.content is None else b"")
+        lineage, _ = self.replaced.in_lineages.get(change, (0, 0))
+        self._drop_lineage(lineage, old.version, now)
 
-    def _drop_run(self, number: int, version: int, now: int) -> None:
-        """Drop the run of a purged version. If a current file had the same bytes, only hide that version."""
-        run = self.runs.by_number.get(number)
-        if run is not None and run.name is None and run.last_version <= now:
-            self.runs.remove(number)
-        elif run is not None:
+    def _drop_lineage(self, number: int, version: int, now: int) -> None:
+        """Drop the lineage of a purged version. If a current file had the same bytes, only hide that version."""
+        lineage = self.lineages.by_number.get(number)
+        if lineage is not None and lineage.name is None and lineage.last_version <= now:
+            self.lineages.remove(number)
+        elif lineage is not None:
             self.purged[version] = self.next_version
 
     def deleted_bytes(self, change: int) -> int:
-        """Return the size of the small content that is kept because a change has replaced or removed it."""
-        return size_of(self._replaced_content(change) or b"")
+        """Return the size of the small content that is held because a change has replaced or removed it."""
+        return len(self.replaced[change].content or b"")
 
     def forget_deleted(self, first_version: int, last_version: int) -> None:
         """Drop the small content that the deletions among these changes have removed."""
         for event in self.changes(max(first_version, self.first_with_content), last_version + 1):
             if event.kind is EventKind.DELETE and self.deleted_bytes(event.version):
-                version = self._take_replaced(event.version)
-                self.replaced_runs[event.version] = 0, 0  # No run has this number.
-                if number := self._run_with(version):
-                    self.runs.remove(number)
+                version = self.replaced[event.version].version
+                self.replaced[event.version] = Replaced(version, b"")
+                self.replaced.in_lineages[event.version] = 0, 0  # No lineage has this number.
+                if lineage := self.lineage_of(version):
+                    self.lineages.remove(lineage)
                 elif version >= self.first_with_content:
                     self._forget_write(version)
 
-    def _take_replaced(self, change: int) -> int:
-        """Drop the content that a change has replaced, and return its version, which stays."""
-        place, taken_bytes = bisect_right(self._starts, change) - 1, self.deleted_bytes(change)
-        (contents, size), offset = self._replaced[place], change - self._starts[place]
-        self._replaced[place] = (*contents[:offset], b"", *contents[offset + 1 :]), size - taken_bytes
-        self.replaced_bytes -= taken_bytes
-        return self.replaced_by(change)
-
     def _forget_write(self, version: int) -> None:
-        place = bisect_right(self._starts, version) - 1
-        row, offset = self.rows[place], version - self._starts[place]
-        if len(row) != WRITES_FIELDS:
-            self.rows[place] = emptied = (*row[:2], None, *row[3:])
-            self._rows_bytes += _cost_of(emptied) - _cost_of(row)
-        else:  # The row stays charged as a whole.
-            assert row[1] is not None, "the change has its content"
-            self.rows[place] = (row[0], (*row[1][:offset], None, *row[1][offset + 1 :]), *row[2:])
+        slot, at = self._slot_of(version)
+        self._slots[self._place_of(version)] = emptied = slot.without_content(at)
+        self._slots_bytes += as_slot(emptied).charged_bytes() - slot.charged_bytes()
 
     # Reading
 
+    def _place_of(self, version: int) -> int:
+        return bisect_right(self._starts, version) - 1
+
+    def _start(self, place: int) -> int:
+        return self._starts[place] if place < len(self._starts) else self.next_version
+
+    def _slot_of(self, version: int) -> tuple[Slot, int]:
+        """Return the slot of a change, and the position of the change in the slot."""
+        place = self._place_of(version)
+        return as_slot(self._slots[place]), version - self._starts[place]
+
+    def change(self, version: int) -> Event:
+        """Return a change, which must be in the history."""
+        slot, at = self._slot_of(version)
+        return slot.event(version, at, self.lineages)
+
     def changes(self, start: int, end: int) -> Iterator[Event]:
-        """Yield the changes from version ``start``, which must not be before `first_version`, to before ``end``."""
-        for place in range(max(bisect_right(self._starts, start) - 1, 0), len(self.rows)):
-            row, version = self.rows[place], self._starts[place]
-            if version >= end:
-                return
-            if len(row) == WRITES_FIELDS:
-                yield from _writes_in(row, version, max(start - version, 0), end - version)
-            elif version >= start:
-                kind, name, content, begin, until, deadline_us, clock_us, client = row
-                if isinstance(content, int):
-                    content = self.runs.slice(content, begin, until)
-                yield Event(version, _KINDS[kind], name, until - begin, deadline_us, clock_us, client, content)
+        """Yield the changes from version ``start`` to before ``end``, as far as they are known."""
+        start, end = max(start, self.first_version), min(end, self.next_version)
+        place = self._place_of(start)
+        while start < end:
+            slot, first, following = as_slot(self._slots[place]), self._starts[place], self._start(place + 1)
+            for version in range(start, min(following, end)):
+                yield slot.event(version, version - first, self.lineages)
+            start, place = following, place + 1
 
     def changes_of(self, name: Name) -> Iterator[tuple[int, Event | None]]:
         """Yield the changes of a file with their versions, newest first, and None now and then during the search."""
         searched = 0
-        for version, row in zip(reversed(self._starts), reversed(self.rows), strict=True):
-            names = row[0] if len(row) == WRITES_FIELDS else row[1:2]
+        for version, slot in zip(reversed(self._starts), reversed(self._slots), strict=True):
+            names = names_in(slot)
             if name in names:
                 for change in reversed([version + at for at, each in enumerate(names) if each == name]):
-                    yield change, next(self.changes(change, change + 1))
-            searched += _NAMES_PER_ROW + len(names)
+                    yield change, self.change(change)
+            searched += _NAMES_PER_SLOT + len(names)
             if searched >= _NAMES_PER_STEP:
                 searched = 0
                 yield version, None
 
     def names_backwards(self, versions: range) -> Iterator[tuple[int, tuple[Name, ...]]]:
-        """Yield the first version and the names of each row with content that has any of these changes."""
-        first = max(bisect_right(self._starts, versions[0]) - 1, self._gone) if versions else len(self.rows)
-        for place in reversed(range(first, bisect_right(self._starts, versions.stop - 1))):
-            row = self.rows[place]
-            yield self._starts[place], row[0] if len(row) == WRITES_FIELDS else row[1:2]
+        """Yield the first version and the names of each slot with content that has any of these changes."""
+        first = max(self._place_of(versions.start), self._gone) if versions else len(self._slots)
+        for place in range(self._place_of(versions.stop - 1), first - 1, -1):
+            yield self._starts[place], names_in(self._slots[place])
 
     def has_content(self, version: int) -> bool:
-        """Return whether the content of a change is kept."""
+        """Return whether the history has the content of a change."""
         if not self.first_with_content <= version < self.next_version:
             return False
-        place = bisect_right(self._starts, version) - 1
-        row = self.rows[place]
-        if len(row) == WRITES_FIELDS:
-            return row[1] is not None and row[1][version - self._starts[place]] is not None
-        return row[2] in self.runs.by_number if isinstance(row[2], int) else row[2] is not None
+        slot, at = self._slot_of(version)
+        return slot.has_content(at, self.lineages)
+
+    def lineage_of(self, version: int) -> int:
+        """Return the lineage that has the content of a change; 0 if there is none."""
+        slot, _ = self._slot_of(version) if self.has_content(version) else (None, 0)
+        return slot.lineage if isinstance(slot, OneChange) else 0
 
     def file(self, version: int) -> File | None:
-        """Return a file as a change left it, without attributes; None if that isn't kept, or if it removed the file."""
+        """Return a file as a change left it, without details; None if that is gone, or the change removed the file."""
         content = self.content(version)
-        if content is None:
-            return None
-        return File(version, next(self.changes(version, version + 1)).deadline_us, size_of(content), content)
+        return None if content is None else File(version, self.change(version).deadline_us, size_of(content), content)
 
     def content(self, version: int) -> Content | None:
         """Return the content of what `file` returns."""
         if not self.first_with_content <= version < self.next_version:
             return None
-        place = bisect_right(self._starts, version) - 1
-        row = self.rows[place]
-        if len(row) == WRITES_FIELDS:
-            return None if row[1] is None else row[1][version - self._starts[place]]
-        if isinstance(row[2], int):
-            return self.runs.slice(row[2], 0, row[4])
-        return row[2] if row[0] == EventKind.WRITE else None
+        slot, at = self._slot_of(version)
+        return slot.file_content(at, self.lineages)
 
     def replaced_file(self, name: Name, version: int) -> File | None:
-        """Return a version whose own change lacks its content, if a later one has replaced it; without attributes."""
+        """Return a version whose own change lacks its content, if a later one has replaced it; without details."""
         if not 0 < version < self.next_version or self.has_content(version):
             return None
         for change in self.changes_replacing(name, version):
-            run, size = self.replaced_runs.get(change, (None, 0))
-            content = self._replaced_content(change) if run is None else self.runs.slice(run, 0, size)
+            lineage, size = self.replaced.in_lineages.get(change, (None, 0))
+            content = self.replaced[change].content if lineage is None else self.lineages.slice(lineage, 0, size)
             if content is not None:
                 return File(version, 0, size_of(content), content)
         return None
 
+    def with_details(self, name: Name, file: File) -> File:
+        """Add the date and attributes to what `file` or `replaced_file` has returned. This takes a search."""
+        return self.replaced.with_details(file, next(self.changes_replacing(name, file.version), 0))
+
     def changes_replacing(self, name: Name, version: int) -> Iterator[int]:
-        """Yield the changes with content that have replaced or removed a version of a file."""
-        pattern, offset = _VERSIONS[1].pack(version), -1
-        # A match can straddle two versions, and after imports several changes can have replaced the same version.
-        while (offset := self._replaced_versions.find(pattern, offset + 1)) >= 0:
-            if offset % _VERSION_BYTES == 0:
-                change = self.first_version + offset // _VERSION_BYTES
-                if self.replaced_by(change) and next(self.changes(change, change + 1)).name == name:
-                    yield change
+        """Return the changes with content that have replaced or removed a version of a file."""
+        last = min(version, self.next_version)
+        found = self.replaced.find(version, max(last, self.first_with_content)) if version else ()
+        return (change for change in found if self.change(change).name == name)
 
     def replaced_version(self, name: Name) -> int:
-        """Return the version of a file that `replaced_file` finds; 0 if there is none. This searches all rows."""
-        for place, row in enumerate(islice(self.rows, self._gone, None), self._gone):
-            if name in row[0] if len(row) == WRITES_FIELDS else name == row[1]:
-                offset = row[0].index(name) if len(row) == WRITES_FIELDS else 0
-                version = self.replaced_by(self._starts[place] + offset)
-                return version if version < self.first_with_content and self.replaced_file(name, version) else 0
-        return 0
-
-    def replaced_by(self, change: int) -> int:
-        """Return the version that a change has replaced; 0 if none is kept."""
-        if self._replaced_content(change) is None:
+        """Return the version of a file that `replaced_file` finds; 0 if there is none. This searches all slots."""
+        if (found := find_name(islice(self._slots, self._gone, None), name)) is None:
             return 0
-        return int(_VERSIONS[1].unpack_from(self._replaced_versions, self._offset_of(change))[0])
-
-    def _replaced_content(self, change: int) -> Content | None:
-        if change < self.first_with_content or not self.rows:
-            return None
-        place = bisect_right(self._starts, change) - 1
-        contents, offset = self._replaced[place][0], change - self._starts[place]
-        return contents[offset] if offset < len(contents) else None
+        place = self._gone + found
+        version = self.replaced[self._starts[place] + names_in(self._slots[place]).index(name)].version
+        return version if version < self.first_with_content and self.replaced_file(name, version) else 0
 
     # Snapshots
 
     def copy(self) -> History:
         """Return a copy, which takes some milliseconds at most."""
-        copy = History(self.limit_bytes, self.changes_min)
-        copy.begin_loading(self.next_version, self.first_version, self.first_with_content)
-        copy.rows, copy._starts, copy._gone = self.rows.copy(), self._starts.copy(), self._gone
-        copy.runs, copy.replaced_runs, copy._rows_bytes = self.runs.copy(), self.replaced_runs.copy(), self._rows_bytes
-        copy.transactions = self.transactions and self.transactions.copy()
-        copy.purged = self.purged.copy()
-        copy._replaced, copy._replaced_versions = self._replaced.copy(), self._replaced_versions.copy()
-        copy.keeps_replaced, copy.replaced_bytes = self.keeps_replaced, self.replaced_bytes
-        return copy
+        new: History = copy(self)
+        new._slots, new._starts, new.purged = self._slots.copy(), self._starts.copy(), self.purged.copy()
+        new.lineages, new.replaced = self.lineages.copy(), self.replaced.copy()
+        new.transactions = self.transactions.copy()
+        return new
 
-    def numbered_rows(self) -> Iterator[tuple[int, Row]]:
-        """Return all rows with their first versions."""
-        return zip(self._starts, self.rows, strict=True)
+    def slots(self) -> Iterator[tuple[range, Slot]]:
+        """Yield all slots with their versions."""
+        for bounds, stored in zip(pairwise([*self._starts, self.next_version]), self._slots, strict=True):
+            yield range(*bounds), as_slot(stored)
 
-    def replaced_rows(self) -> Iterator[tuple[int, Sequence[int], tuple[Content, ...]]]:
-        """Yield the first change of each row that keeps replaced versions, with these versions and their content."""
-        for first, (contents, _) in zip(self._starts, self._replaced, strict=True):
-            if contents:
-                versions = _VERSIONS[len(contents)].unpack_from(self._replaced_versions, self._offset_of(first))
-                yield first, versions, contents
+    def begin_loading(self, first_version: int, first_with_content: int) -> None:
+        """Prepare for the slots of a snapshot."""
+        self.restart(first_version)
+        self.first_with_content = first_with_content
 
-    def begin_loading(self, next_version: int, first_version: int, first_with_content: int) -> None:
-        """Set the versions of a history whose changes come from a snapshot."""
-        self.next_version, self.first_version, self.first_with_content = next_version, first_version, first_with_content
-
-    def load_row(self, row: Row) -> None:
-        """Add the next row. Its run is there already if it needs one."""
-        version = self._starts[-1] + _changes_in(self.rows[-1]) if self.rows else self.first_version
-        self._append(row, version)
-        if len(row) == WRITES_FIELDS:
-            if row[1] is not None:
-                self._rows_bytes += sum(row[2]) + CHANGE_BYTES * len(row[2])
-        elif version >= self.first_with_content:
-            self._rows_bytes += _cost_of(row)
-        self._gone += version < self.first_with_content
-
-    def load_replaced(self, change: int, versions: Sequence[int], contents: tuple[Content, ...]) -> None:
-        """Add what the next changes of a loaded row have replaced. Raise ValueError or IndexError if there are none."""
-        place, size = bisect_right(self._starts, change) - 1, sum(map(size_of, contents))
-        earlier, earlier_bytes = self._replaced[place]
-        is_next = self.first_with_content <= change == self._starts[place] + len(earlier)
-        if not is_next or not len(earlier) < len(earlier + contents) <= min(_changes_in(self.rows[place]), WRITES_MAX):
-            raise ValueError("replaced content doesn't match a row of the history")
-        _VERSIONS[len(versions)].pack_into(self._replaced_versions, self._offset_of(change), *versions)
-        self._replaced[place] = earlier + contents, earlier_bytes + size
-        self.replaced_bytes += size
-
-    def check_loaded(self) -> None:
-        """Raise ValueError unless all changes are there, with their runs."""
-        numbers = {row[2] for row in self.rows if len(row) != WRITES_FIELDS and isinstance(row[2], int)}
-        changes = sum(map(_changes_in, self.rows))
-        runs = self.runs
-        has_runs = max(numbers, default=0) <= runs.last_number if runs.separates_large else numbers <= {*runs.by_number}
-        if changes != self.next_version - self.first_version or not has_runs:
-            raise ValueError("the history is incomplete")
+    def load(self, slot: Slot) -> None:
+        """Add the next slot of a snapshot."""
+        self._slots.append(tuple(slot))
+        self._starts.append(self.next_version)
+        if self.next_version < self.first_with_content:
+            self._gone += 1
+        else:
+            self._slots_bytes += slot.charged_bytes()
+        self.next_version += len(names_in(slot))
+        self.replaced.fill(self.next_version)

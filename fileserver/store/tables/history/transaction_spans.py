@@ -1,9 +1,6 @@
 """Which versions of the history were made at one instant: by a transaction, or by a command with several events.
 
 Only spans of two or more versions are recorded, so plain writes cost nothing. Each expiry stands alone.
-
-Cluster version 1 records nothing. When the version rises, all earlier changes become one span: that may join
-transactions, but never splits one.
 """
 
 from __future__ import annotations

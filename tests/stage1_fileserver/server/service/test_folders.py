@@ -113,7 +113,6 @@ def test_a_watch_gets_the_largest_rename_as_one_transaction(client: Client) -> N
 def test_a_replaced_version_is_found_after_the_history_has_dropped_its_write() -> None:
     client = Client()
     client.backend.store.history = History(2000)
-    client.backend.store.history.keep_replaced()
     client.backend.apply(Write(b"old", b"ancient"))
     for _ in range(3):
         client.backend.apply(Write(b"filler", bytes(1000)))
@@ -144,7 +143,6 @@ def test_a_check_of_a_prefix_sees_earlier_requests(client: Client, requests: byt
 def test_searches_of_a_long_history_are_spread_over_turns(request_line: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     client, groups = Client(), []
     client.backend.store.history = History(1_000_000)
-    client.backend.store.history.keep_replaced()
     client.backend.apply(Write(b"old", b"ancient"))
     for _ in range(8):
         client.backend.apply(*[Write(b"filler", b"")] * 1000)

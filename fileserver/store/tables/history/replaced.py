@@ -1,0 +1,137 @@
+"""What each change of the history has replaced or removed: the version with its content, date and attributes.
+
+So a version stays readable after its own change has gone. And since a later change has replaced every version that
+isn't current, this is the only place where the history needs dates and attributes.
+
+Nearly every write replaces something, and hardly any of that is ever read. So there is no index to maintain: the
+versions are packed into one byte string, which a read searches.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator, Sequence
+from copy import copy
+from functools import lru_cache
+from struct import Struct
+from typing import Final, NamedTuple
+
+import attrs
+import cbor2
+
+from fileserver.model.files import Attributes, File
+
+WRITES_MAX: Final = 256
+"""The most changes that are added at once, and so share a slot."""
+_VERSIONS: Final = tuple(Struct(f">{count}Q") for count in range(WRITES_MAX + 1))
+"""The packed form of each number of versions. Big-endian, because a search is fastest if the last byte varies most."""
+_VERSION: Final = _VERSIONS[1]
+_pack_attributes: Final = lru_cache(maxsize=16)(cbor2.dumps)
+"""Thousands of copies can share large attributes, and one command can delete them all."""
+
+
+class Replaced(NamedTuple):
+    """What one change has replaced."""
+
+    version: int = 0
+    content: bytes | None = None
+    """None after an append, or if the content is too large for the history. Empty if it is in a lineage."""
+    modified_us: int = 0
+    packed_attributes: bytes = b""
+    """Packed attributes take a fraction of the memory, and their length is their cost."""
+
+
+def unpack_attributes(packed: bytes) -> Attributes:
+    """Return the attributes in `Replaced.packed_attributes`."""
+    return tuple((key, text) for key, text in cbor2.loads(packed)) if packed else ()
+
+
+@attrs.define(eq=False, repr=False)
+class ReplacedTable:
+    """A `Replaced` for each change from `first_change` on, by column."""
+
+    first_change: int = 1
+    records_details: bool = False
+    """Whether to record dates and attributes. Snapshots that the previous release has to read can't hold them."""
+    size_bytes: int = 0
+    """The size of the content and attributes, without lineages."""
+    in_lineages: dict[int, tuple[int, int]] = attrs.field(factory=dict)
+    """By change: the lineage that has the replaced content, and the size of that content."""
+    _versions: bytearray = attrs.field(factory=bytearray)
+    _contents: list[bytes | None] = attrs.field(factory=list)
+    _dates: array[int] = attrs.field(factory=lambda: array("Q"))
+    _attributes: list[bytes] = attrs.field(factory=list)
+
+    def add(
+        self,
+        versions: Sequence[int],
+        contents: Sequence[bytes | None],
+        content_bytes: int,
+        dates: Sequence[int],
+        attributes: Sequence[Attributes],
+    ) -> None:
+        """Add what the next changes replace."""
+        count = len(versions)
+        packed = [b""] * count
+        if not self.records_details:
+            dates = [0] * count
+        elif any(attributes):
+            packed = [_pack_attributes(each) if each else b"" for each in attributes]
+            self.size_bytes += sum(map(len, packed))
+        self.size_bytes += content_bytes
+        self._versions += _VERSIONS[count].pack(*versions)
+        self._contents += contents
+        self._dates += array("Q", dates)
+        self._attributes += packed
+
+    def fill(self, next_change: int) -> None:
+        """Note that the missing changes before this one have replaced nothing."""
+        if count := next_change - self.first_change - len(self._contents):
+            self._versions += bytes(_VERSION.size * count)
+            self._contents += [None] * count
+            self._dates += array("Q", [0] * count)
+            self._attributes += [b""] * count
+
+    def __getitem__(self, change: int) -> Replaced:
+        at = change - self.first_change
+        if not 0 <= at < len(self._contents):
+            return Replaced()
+        (version,) = _VERSION.unpack_from(self._versions, _VERSION.size * at)
+        return Replaced(version, self._contents[at], self._dates[at], self._attributes[at])
+
+    def __setitem__(self, change: int, new: Replaced) -> None:
+        at = change - self.first_change
+        self.size_bytes -= len(self._contents[at] or b"") + len(self._attributes[at])
+        self.size_bytes += len(new.content or b"") + len(new.packed_attributes)
+        version, self._contents[at], self._dates[at], self._attributes[at] = new
+        _VERSION.pack_into(self._versions, _VERSION.size * at, version)
+
+    def with_details(self, file: File, change: int) -> File:
+        """Return a version with its date and attributes, if this change has replaced it."""
+        version, _, modified_us, packed = self[change]
+        if version != file.version:
+            return file
+        return file._replace(attributes=unpack_attributes(packed), modified_us=modified_us)
+
+    def find(self, version: int, first_change: int) -> Iterator[int]:
+        """Yield the changes from ``first_change`` on that have replaced a version. Imports can lead to several."""
+        pattern, offset = _VERSION.pack(version), _VERSION.size * (first_change - self.first_change) - 1
+        while (offset := self._versions.find(pattern, offset + 1)) >= 0:
+            if offset % _VERSION.size == 0:  # A match can straddle two versions.
+                yield self.first_change + offset // _VERSION.size
+
+    def release(self, start: int, end: int) -> None:
+        """Free the content and attributes of the changes from ``start`` to before ``end``."""
+        part = slice(start - self.first_change, end - self.first_change)
+        self.size_bytes -= sum(map(len, filter(None, self._contents[part] + self._attributes[part])))
+        self._contents[part], self._attributes[part] = [None] * (end - start), [b""] * (end - start)
+
+    def drop_before(self, change: int) -> None:
+        """Forget the earlier changes, which must have been released."""
+        count, self.first_change = change - self.first_change, change
+        del self._versions[: _VERSION.size * count], self._dates[:count]
+        del self._contents[:count], self._attributes[:count]
+
+    def copy(self) -> ReplacedTable:
+        """Return a copy that shares the content."""
+        return ReplacedTable(*map(copy, attrs.astuple(self, recurse=False)))

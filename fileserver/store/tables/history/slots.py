@@ -1,0 +1,121 @@
+"""The slots of the history. A slot holds one change, or a whole run of plain writes, which costs next to nothing.
+
+The history stores slots as plain tuples, which the garbage collector soon ignores. `as_slot` gives the fields their
+names back. Both kinds of slot have the same methods, in which ``at`` counts from the slot's first change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import itemgetter
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from fileserver.model.contents import Content
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, Name
+from fileserver.store.tables.history.lineages import LineageTable
+
+CHANGE_BYTES: Final = 150
+"""About what a change with a short name takes besides its content."""
+_KINDS: Final = {int(kind): kind for kind in EventKind}
+
+
+class OneChange(NamedTuple):
+    """A change of any kind, which has written the bytes from `start` to `end` of its file."""
+
+    name: Name
+    kind: int
+    """An `EventKind` as a plain number, because the garbage collector tracks the members of enumerations."""
+    clock_us: int
+    client: bytes
+    deadline_us: int = 0
+    start: int = 0
+    end: int = 0
+    content: Content | None = None
+    """None if the content is gone, or is in a lineage."""
+    lineage: int = 0
+
+    def charged_bytes(self) -> int:
+        """Return what the slot costs without its lineage."""
+        own_bytes = 0 if self.content is None else self.end - self.start
+        return CHANGE_BYTES + max(len(self.name) - SHORT_NAME_BYTES_MAX, 0) + own_bytes
+
+    def event(self, version: int, _at: int, lineages: LineageTable) -> Event:
+        """Return the change."""
+        name, kind, clock_us, client, deadline_us, start, end, content, lineage = self
+        written = lineages.slice(lineage, start, end) if lineage else content
+        return Event(version, _KINDS[kind], name, end - start, deadline_us, clock_us, client, written)
+
+    def has_content(self, _at: int, lineages: LineageTable) -> bool:
+        """Return whether the event has its content."""
+        return self.content is not None or self.lineage in lineages.by_number
+
+    def file_content(self, _at: int, lineages: LineageTable) -> Content | None:
+        """Return the whole file after the change; None if the content is gone, or the change removed the file."""
+        if self.lineage:
+            return lineages.slice(self.lineage, 0, self.end)
+        return self.content if self.kind == EventKind.WRITE else None
+
+    def without_content(self, _at: int | None = None) -> StoredSlot:
+        """Return the slot without its content."""
+        return self.name, self.kind, self.clock_us, self.client, self.deadline_us, self.start, self.end, None, 0
+
+
+class WriteRun(NamedTuple):
+    """Consecutive writes of small content under short names, by column."""
+
+    names: tuple[Name, ...]
+    contents: tuple[Content | None, ...] | None
+    sizes: tuple[int, ...]
+    clock_us: int
+    deadlines: tuple[int, ...] = ()
+    """Like `clients`, this column may be empty if no write has a value in it."""
+    clients: tuple[bytes, ...] = ()
+
+    def charged_bytes(self) -> int:
+        """Return what the slot costs, even if some of its content was purged."""
+        return sum(self.sizes) + CHANGE_BYTES * len(self.sizes)
+
+    def event(self, version: int, at: int, _lineages: LineageTable) -> Event:
+        """Return one of the writes."""
+        names, contents, sizes, clock_us, deadlines, clients = self
+        deadline_us, client = deadlines[at] if deadlines else 0, clients[at] if clients else b""
+        content = contents[at] if contents else None
+        return Event(version, EventKind.WRITE, names[at], sizes[at], deadline_us, clock_us, client, content)
+
+    def has_content(self, at: int, lineages: LineageTable) -> bool:
+        """Return whether an event has its content."""
+        return self.file_content(at, lineages) is not None
+
+    def file_content(self, at: int, _lineages: LineageTable) -> Content | None:
+        """Return the content of a write; None if it is gone."""
+        return self.contents[at] if self.contents else None
+
+    def without_content(self, at: int | None = None) -> StoredSlot:
+        """Return the slot without the content of one write, or of all."""
+        names, contents, sizes, clock_us, deadlines, clients = self
+        others = None if at is None or contents is None else (*contents[:at], None, *contents[at + 1 :])
+        return names, others, sizes, clock_us, deadlines, clients
+
+
+Slot: TypeAlias = OneChange | WriteRun
+StoredSlot: TypeAlias = tuple[Any, ...]
+"""The fields of a slot. The first is a name or a tuple of names, which tells the kinds apart."""
+
+
+def as_slot(stored: StoredSlot) -> Slot:
+    """Return a stored slot with named fields."""
+    return tuple.__new__(WriteRun, stored) if type(stored[0]) is tuple else tuple.__new__(OneChange, stored)
+
+
+def names_in(stored: StoredSlot) -> tuple[Name, ...]:
+    """Return the name of each change in a slot."""
+    return stored[0] if type(stored[0]) is tuple else stored[:1]
+
+
+def find_name(slots: Iterable[StoredSlot], name: Name) -> int | None:
+    """Return the place of the first slot that changes a file. A call for each slot would take twice as long."""
+    for place, names in enumerate(map(itemgetter(0), slots)):
+        if name in names if type(names) is tuple else name == names:
+            return place
+    return None
