@@ -442,9 +442,9 @@ class Node:
             self.raft.step(Receive(sender, message), now_us)
 
     def _receive_entries(self, sender: int, message: AppendEntries, reading_us: int, now_us: int) -> None:
-        line = self.raft.log.last_term
+        last_term = self.raft.log.last_term
         self.raft.step(Receive(sender, message), now_us)
-        self.clock.hear_leader(self.raft, message, reading_us, line, self.replica.clock_us)
+        self.clock.hear_leader(self.raft, message, reading_us, last_term, self.replica.clock_us)
 
     def _report_saved(self, now_us: int) -> None:
         """Tell Raft what is on disk now, and send the messages that had to wait for it."""
