@@ -46,7 +46,7 @@ class _Seen:
     role: Role
     commit_index: int
     last_index: int
-    runs: list[tuple[int, int]]
+    stretches: list[tuple[int, int]]
     configuration: Configuration
     configuration_index: int
 
@@ -72,24 +72,24 @@ class InvariantChecker:
         if raft.may_have_forgotten and raft.current_term == 0:
             # Its disk is a new one, and its earlier votes are gone with the old one.
             self._votes = {vote: to for vote, to in self._votes.items() if vote[0] != raft.server_id}
-        runs = raft.log.runs()
-        _check_fields(raft, runs)
+        stretches = raft.log.stretches()
+        _check_fields(raft, stretches)
         self._seen[raft.server_id] = seen = _Seen(
             raft, raft.current_term, raft.voted_for, raft.role, 0, 0, [], raft.configuration, raft.configuration_index
         )
-        self._check_log(raft, seen, runs)
+        self._check_log(raft, seen, stretches)
         self._check_commits(raft, seen)
-        _remember(raft, seen, runs)
+        _remember(raft, seen, stretches)
 
     def stepped(self, raft: Raft) -> None:
         """Check a server that has taken a step."""
         seen = self._seen[raft.server_id]
-        runs = raft.log.runs()
-        if _is_unchanged(raft, seen, runs):
+        stretches = raft.log.stretches()
+        if _is_unchanged(raft, seen, stretches):
             return
         _check_monotonic(raft, seen)
-        _check_fields(raft, runs)
-        self._check_log(raft, seen, runs)
+        _check_fields(raft, stretches)
+        self._check_log(raft, seen, stretches)
         if raft.role is Role.LEADER and (seen.role is not Role.LEADER or seen.current_term != raft.current_term):
             self._check_new_leader(raft)
         elif raft.role is Role.LEADER and raft.configuration is not seen.configuration:
@@ -97,7 +97,7 @@ class InvariantChecker:
         if raft.configuration_index != seen.configuration_index:
             _check_configuration(raft)
         self._check_commits(raft, seen)
-        _remember(raft, seen, runs)
+        _remember(raft, seen, stretches)
 
     def log_until(self, index: int, term: int) -> list[bytes]:
         """Return the entries of the log that ends with this one, from the first that any server has shown."""
@@ -134,10 +134,10 @@ class InvariantChecker:
                 f"leader {raft.server_id} of term {raft.current_term} lacks committed entry {index}"
             )
 
-    def _check_log(self, raft: Raft, seen: _Seen, runs: list[tuple[int, int]]) -> None:
+    def _check_log(self, raft: Raft, seen: _Seen, stretches: list[tuple[int, int]]) -> None:
         """Check Leader Append-Only and Log Matching for the entries that have changed."""
         log = raft.log
-        unchanged_until = _common_last_index(seen, runs, log.last_index)
+        unchanged_until = _common_last_index(seen, stretches, log.last_index)
         leads_on = seen.role is Role.LEADER and raft.role is Role.LEADER and seen.current_term == raft.current_term
         if leads_on and unchanged_until < seen.last_index:
             raise InvariantViolation(f"leader {raft.server_id} has overwritten entries behind {unchanged_until}")
@@ -178,36 +178,36 @@ class InvariantChecker:
                 self._check_completeness(other.raft, raft.commit_index)
 
 
-def _is_unchanged(raft: Raft, seen: _Seen, runs: list[tuple[int, int]]) -> bool:
+def _is_unchanged(raft: Raft, seen: _Seen, stretches: list[tuple[int, int]]) -> bool:
     """Return whether there is nothing new to check, as after most heartbeats. Leaders have more to check."""
     return (
         raft.current_term == seen.current_term
         and raft.commit_index == seen.commit_index
         and raft.log.last_index == seen.last_index
-        and runs == seen.runs
+        and stretches == seen.stretches
         and raft.voted_for == seen.voted_for
         and raft.configuration is seen.configuration
         and raft.role is seen.role is Role.FOLLOWER
     )
 
 
-def _common_last_index(seen: _Seen, runs: list[tuple[int, int]], last_index: int) -> int:
-    """Return the index up to which the log's terms are unchanged. They can only change where a run begins."""
+def _common_last_index(seen: _Seen, stretches: list[tuple[int, int]], last_index: int) -> int:
+    """Return the index up to which the log's terms are unchanged. They can only change where a stretch begins."""
     common = min(seen.last_index, last_index)
-    if runs == seen.runs:
+    if stretches == seen.stretches:
         return common
-    first = max(seen.runs[0][0] if seen.runs else common + 1, runs[0][0] if runs else common + 1)
-    places = sorted({first, *(index for index, _ in [*seen.runs, *runs] if index > first)})
+    first = max(seen.stretches[0][0] if seen.stretches else common + 1, stretches[0][0] if stretches else common + 1)
+    places = sorted({first, *(index for index, _ in [*seen.stretches, *stretches] if index > first)})
     for index in places:
         if index > common:
             break
-        if _term_of(seen.runs, index) != _term_of(runs, index):
+        if _term_of(seen.stretches, index) != _term_of(stretches, index):
             return index - 1
     return common
 
 
-def _term_of(runs: list[tuple[int, int]], index: int) -> int:
-    return runs[bisect_left(runs, (index + 1, 0)) - 1][1]
+def _term_of(stretches: list[tuple[int, int]], index: int) -> int:
+    return stretches[bisect_left(stretches, (index + 1, 0)) - 1][1]
 
 
 def _check_configuration(raft: Raft) -> None:
@@ -231,14 +231,14 @@ def _check_members(raft: Raft, seen: _Seen) -> None:
         before, before_index = now, index
 
 
-def _remember(raft: Raft, seen: _Seen, runs: list[tuple[int, int]]) -> None:
+def _remember(raft: Raft, seen: _Seen, stretches: list[tuple[int, int]]) -> None:
     seen.raft = raft
     seen.current_term = raft.current_term
     seen.voted_for = raft.voted_for
     seen.role = raft.role
     seen.commit_index = raft.commit_index
     seen.last_index = raft.log.last_index
-    seen.runs = runs
+    seen.stretches = stretches
     seen.configuration = raft.configuration
     seen.configuration_index = raft.configuration_index
 
@@ -250,9 +250,9 @@ def _check_monotonic(raft: Raft, seen: _Seen) -> None:
         _demand(raft, raft.voted_for == seen.voted_for, "the vote has changed within a term")
 
 
-def _check_fields(raft: Raft, runs: list[tuple[int, int]]) -> None:
+def _check_fields(raft: Raft, stretches: list[tuple[int, int]]) -> None:
     log = raft.log
-    terms = [log.base_term, *[term for _, term in runs], raft.current_term]
+    terms = [log.base_term, *[term for _, term in stretches], raft.current_term]
     _demand(raft, terms == sorted(terms), "terms decrease along the log")
     _demand(raft, log.base_index <= raft.commit_index <= log.last_index, "the commit index is outside the log")
     _demand(raft, log.base_index <= raft.persisted_index <= log.last_index, "the log on disk ends outside the log")

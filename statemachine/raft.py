@@ -230,8 +230,8 @@ class Raft(Core):
         if self.disk.hard_state_due:
             ready.hard_state = HardState(self.current_term, self.voted_for, self.may_have_forgotten)
             self.disk.save_hard_state(ready.hard_state, self.now_us)
-        if ready.runs:
-            self.disk.save_entries(ready.runs[-1])
+        if ready.stretches:
+            self.disk.save_entries(ready.stretches[-1])
         return ready
 
     def _peer_changed(self, event: PeerConnected | PeerDisconnected | PeerWatching) -> None:

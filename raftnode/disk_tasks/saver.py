@@ -27,7 +27,7 @@ from raftnode.attachments import Attachments
 from raftnode.histogram import Histogram
 from raftnode.runtime import Runtime, Signal
 from raftnode.storage.storage import DiskFull, SnapshotReceiver, Storage
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from statemachine.interface.messages import InstallSnapshot
 from statemachine.interface.ready import Ready
 
@@ -36,7 +36,7 @@ IN_PLACE_US_MAX = 3_000
 ERRATIC_FACTOR = 4
 """Saves are also made in a thread if their average exceeds that limit by this factor."""
 FULL_DISK_RETRY_US = 250_000
-SAVE_RUNS_MAX = 4_096
+SAVE_STRETCHES_MAX = 4_096
 SAVE_BYTES_MAX = 64 << 20
 """About how much is saved at once, even if more has accumulated while the disk was busy."""
 DURATION_BOUNDS_US: Final = (
@@ -206,12 +206,12 @@ class Saver:
             return False
         if self.attachments is not None and self.attachments.is_behind:
             return False
-        return sum(map(_size_bytes, ready.runs)) < self._in_place_bytes_max
+        return sum(map(_size_bytes, ready.stretches)) < self._in_place_bytes_max
 
     def _save_in_place(self, ready: Ready) -> None:
         begun_us = self._now_us()
         try:
-            self._storage.save(ready.hard_state, ready.runs)
+            self._storage.save(ready.hard_state, ready.stretches)
         except DiskFull as error:
             self._disk_is_full(str(error))
             self._enqueue(ready)
@@ -239,8 +239,8 @@ class Saver:
         await self._save_batch(batch)
 
     async def _save_batch(self, batch: _Batch) -> None:
-        if batch.hard_state is not None or batch.runs:
-            await self._until_done(partial(self._storage.save, batch.hard_state, batch.runs))
+        if batch.hard_state is not None or batch.stretches:
+            await self._until_done(partial(self._storage.save, batch.hard_state, batch.stretches))
 
     async def _until_done(self, step: Callable[[], None]) -> None:
         """Run a step in a thread, and repeat it as long as the disk is full."""
@@ -291,20 +291,20 @@ class _Batch:
     """What several ready values have to save, combined for one flush."""
 
     hard_state: HardState | None = None
-    runs: list[EntriesRun] = attrs.field(factory=list)
+    stretches: list[Stretch] = attrs.field(factory=list)
     size_bytes: int = 0
 
     @property
     def is_full(self) -> bool:
         """Whether to save it before adding more."""
-        return len(self.runs) >= SAVE_RUNS_MAX or self.size_bytes >= SAVE_BYTES_MAX
+        return len(self.stretches) >= SAVE_STRETCHES_MAX or self.size_bytes >= SAVE_BYTES_MAX
 
     def add(self, ready: Ready) -> None:
         """Add a later ready value."""
         self.hard_state = ready.hard_state or self.hard_state
-        self.runs += ready.runs
-        self.size_bytes += sum(map(_size_bytes, ready.runs))
+        self.stretches += ready.stretches
+        self.size_bytes += sum(map(_size_bytes, ready.stretches))
 
 
-def _size_bytes(run: EntriesRun) -> int:
-    return sum(map(len, run.entries))
+def _size_bytes(stretch: Stretch) -> int:
+    return sum(map(len, stretch.entries))

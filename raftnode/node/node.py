@@ -454,7 +454,7 @@ class Node:
             if ready.messages_after_save:
                 self._send(ready.messages_after_save)
             if ready.must_save:
-                term, index = (ready.runs[-1].term, ready.runs[-1].last_index) if ready.runs else (0, 0)
+                term, index = (ready.stretches[-1].term, ready.stretches[-1].last_index) if ready.stretches else (0, 0)
                 self.raft.step(Persisted(term, index, ready.hard_state), now_us)
                 self.disk_space.check()
             if ready.chunks_received and any(received.chunk.done for received in ready.chunks_received):
@@ -637,12 +637,14 @@ def _restored(recovered: Recovered) -> Restored:
     """Return what Raft begins with."""
     snapshot = recovered.snapshot
     meta = SnapshotMeta(snapshot.index, snapshot.term, snapshot.size_bytes) if snapshot is not None else None
-    return Restored(hard_state=recovered.hard_state, snapshot=meta, runs=recovered.runs)
+    return Restored(hard_state=recovered.hard_state, snapshot=meta, stretches=recovered.stretches)
 
 
 def _version_in(recovered: Recovered) -> ClusterVersion:
     """Return the highest cluster version in the log after the snapshot."""
-    return max((version_of(entry) for run in recovered.runs for entry in run.entries), default=FIRST_VERSION)
+    return max(
+        (version_of(entry) for stretch in recovered.stretches for entry in stretch.entries), default=FIRST_VERSION
+    )
 
 
 def _snapshot_log_bytes(options: NodeOptions, generator: random.Random) -> int:

@@ -1,7 +1,7 @@
 """The format of the log on disk: segment headers and frames. Pure: bytes in, values out.
 
 A segment is a file that starts with a header of HEADER_BYTES, followed by frames. A frame holds what one save wrote
-with one flush: a hard state, a reset, runs of entries, or any combination. It is valid as a whole or not at all.
+with one flush: a hard state, a reset, stretches of entries, or any combination. It is valid as a whole or not at all.
 Numbers are little-endian, and frames start at multiples of 8 bytes.
 
 A frame::
@@ -12,12 +12,12 @@ A frame::
     u32 previous    the previous frame's check (in a segment's first frame: the header's ``chain``)
     u32 body_bytes  padded to a multiple of 8
     u16 flags       HARD_STATE, RESET, FORGETFUL
-    u16 runs        the number of runs
+    u16 stretches        the number of stretches
     u64 sequence    the frame's number in the whole log, without gaps
     --- body
     [u64 current_term, u64 voted_for (0: nobody)]          if HARD_STATE; with FORGETFUL, votes may be lost
     [u64 index, u64 term]                                  if RESET: the log is empty now and continues after this entry
-    runs x (u64 first_index, u64 term, u32 count, u32 0, count x u32 sizes, the entries)
+    stretches x (u64 first_index, u64 term, u32 count, u32 0, count x u32 sizes, the entries)
 
 An entry replaces an earlier one with the same index, and removes everything after that. So truncating the log destroys
 nothing, and takes effect in the same flush as the entries that replace the old ones.
@@ -44,7 +44,7 @@ import attrs
 
 from raftnode.buffers import Chunk, join_small
 from raftnode.storage.checksums import CHECKSUM, CHECKSUMS, FORMAT_VERSION, Checksum
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from statemachine.interface.values import value
 
 ALIGNMENT_BYTES = 8
@@ -63,7 +63,7 @@ FRAME_HEAD_BYTES = FRAME_HEAD.size
 CHECKED_FROM = 8
 """The offset in a frame from which ``check`` covers it."""
 BODY_BYTES_MAX = 2**32 - ALIGNMENT_BYTES
-RUNS_MAX = 2**16 - 1
+STRETCHES_MAX = 2**16 - 1
 
 FLAG_HARD_STATE = 1
 FLAG_RESET = 2
@@ -74,9 +74,9 @@ _MAGIC_AND_CHECK = struct.Struct("<II")
 _HEAD = struct.Struct("<IIHHQ")
 _HEAD_CHECKED_FROM = CHECKED_FROM + _CHECK.size
 PAIR = struct.Struct("<QQ")
-RUN_HEAD = struct.Struct("<QQII")
+STRETCH_HEAD = struct.Struct("<QQII")
 ONE_ENTRY_HEAD = struct.Struct("<QQIII")
-"""The head of a run of one entry, including that entry's size."""
+"""The head of a stretch of one entry, including that entry's size."""
 
 _PADDING = tuple(bytes(-size % ALIGNMENT_BYTES) for size in range(ALIGNMENT_BYTES))
 _JOINED_BYTES_MAX = 8 * 1024
@@ -193,7 +193,7 @@ class FrameBody:
     """An encoded frame without its head, which depends on where the frame is written."""
 
     flags: int
-    run_count: int
+    stretch_count: int
     parts: list[bytes]
     size_bytes: int
     """Includes the padding."""
@@ -205,7 +205,7 @@ class FrameBody:
 
 
 def encode_body(
-    hard_state: HardState | None, runs: Sequence[EntriesRun], reset: tuple[int, int] | None = None
+    hard_state: HardState | None, stretches: Sequence[Stretch], reset: tuple[int, int] | None = None
 ) -> FrameBody:
     """Encode a frame's body. ``reset`` is the (index, term) of the entry after which the emptied log continues.
 
@@ -219,29 +219,29 @@ def encode_body(
     if reset is not None:
         flags |= FLAG_RESET
         parts.append(PAIR.pack(*reset))
-    for run in runs:
-        entries = run.entries
+    for stretch in stretches:
+        entries = stretch.entries
         count = len(entries)
         if count == 1:
-            parts += ONE_ENTRY_HEAD.pack(run.first_index, run.term, 1, 0, len(entries[0])), entries[0]
+            parts += ONE_ENTRY_HEAD.pack(stretch.first_index, stretch.term, 1, 0, len(entries[0])), entries[0]
         else:
-            parts.append(RUN_HEAD.pack(run.first_index, run.term, count, 0))
+            parts.append(STRETCH_HEAD.pack(stretch.first_index, stretch.term, count, 0))
             parts.append(struct.pack(f"<{count}I", *map(len, entries)))
             parts += entries
     size_bytes = sum(map(len, parts))
     if padding := _PADDING[size_bytes % ALIGNMENT_BYTES]:
         parts.append(padding)
         size_bytes += len(padding)
-    if size_bytes > BODY_BYTES_MAX or len(runs) > RUNS_MAX:
-        raise ValueError(f"a save of {size_bytes} bytes in {len(runs)} runs is too big for one frame")
-    return FrameBody(flags, len(runs), parts, size_bytes)
+    if size_bytes > BODY_BYTES_MAX or len(stretches) > STRETCHES_MAX:
+        raise ValueError(f"a save of {size_bytes} bytes in {len(stretches)} stretches is too big for one frame")
+    return FrameBody(flags, len(stretches), parts, size_bytes)
 
 
 def encode_frame(
     body: FrameBody, salt: int, previous: int, sequence: int, checksum: Checksum = CHECKSUM
 ) -> tuple[int, list[Chunk]]:
     """Complete a frame for its place in the log. Return its ``check`` and the buffers to write."""
-    head = _HEAD.pack(previous, body.size_bytes, body.flags, body.run_count, sequence)
+    head = _HEAD.pack(previous, body.size_bytes, body.flags, body.stretch_count, sequence)
     head = _CHECK.pack(checksum(head, salt)) + head
     if body.size_bytes <= _JOINED_BYTES_MAX:
         joined = b"".join([head, *body.parts])
@@ -294,17 +294,17 @@ def body_bytes_at(data: bytes) -> int:
     return FRAME_HEAD.unpack_from(data)[4] if len(data) >= FRAME_HEAD_BYTES else 0
 
 
-def decode_body(data: bytes, offset: int) -> tuple[HardState | None, tuple[int, int] | None, list[EntriesRun]]:
-    """Decode the body of the valid frame at ``offset``: the hard state, the reset and the runs.
+def decode_body(data: bytes, offset: int) -> tuple[HardState | None, tuple[int, int] | None, list[Stretch]]:
+    """Decode the body of the valid frame at ``offset``: the hard state, the reset and the stretches.
 
     Raises BadFrame if the frame contradicts itself.
     """
-    _, _, _, _, body_bytes, flags, run_count, _ = FRAME_HEAD.unpack_from(data, offset)
+    _, _, _, _, body_bytes, flags, stretch_count, _ = FRAME_HEAD.unpack_from(data, offset)
     position = offset + FRAME_HEAD_BYTES
     end = position + body_bytes
     hard_state = None
     reset = None
-    runs = []
+    stretches = []
     try:
         if flags & FLAG_HARD_STATE:
             term, vote = PAIR.unpack_from(data, position)
@@ -314,20 +314,20 @@ def decode_body(data: bytes, offset: int) -> tuple[HardState | None, tuple[int, 
             reset_index, reset_term = PAIR.unpack_from(data, position)
             reset = (reset_index, reset_term)
             position += PAIR.size
-        for _ in range(run_count):
-            run, position = _decode_run(data, position)
-            runs.append(run)
+        for _ in range(stretch_count):
+            stretch, position = _decode_stretch(data, position)
+            stretches.append(stretch)
     except struct.error as error:
         raise BadFrame("the frame's parts don't fit its length") from error
     if flags & ~_FLAGS or not 0 <= end - position < ALIGNMENT_BYTES:
         raise BadFrame("the frame's parts don't fit its length")
-    return hard_state, reset, runs
+    return hard_state, reset, stretches
 
 
-def _decode_run(data: bytes, position: int) -> tuple[EntriesRun, int]:
-    """Decode one run. Return it and the offset after it. Raises struct.error."""
-    first_index, term, count, _ = RUN_HEAD.unpack_from(data, position)
-    position += RUN_HEAD.size
+def _decode_stretch(data: bytes, position: int) -> tuple[Stretch, int]:
+    """Decode one stretch. Return it and the offset after it. Raises struct.error."""
+    first_index, term, count, _ = STRETCH_HEAD.unpack_from(data, position)
+    position += STRETCH_HEAD.size
     sizes = struct.unpack_from(f"<{count}I", data, position)
     position += 4 * count
     entries = []
@@ -335,4 +335,4 @@ def _decode_run(data: bytes, position: int) -> tuple[EntriesRun, int]:
         end = position + size
         entries.append(data[position:end])
         position = end
-    return EntriesRun(first_index, term, tuple(entries)), position
+    return Stretch(first_index, term, tuple(entries)), position

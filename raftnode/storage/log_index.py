@@ -3,7 +3,7 @@
 :class:`LogIndex` is a sparse index: it has the first frame with entries of each segment, about one in every
 `INTERVAL_BYTES` after that, and every frame that truncated the log. Truncation also removes the positions of the
 entries that it replaced. So positions are sorted by entry index as well as by place, an entry is found between two
-neighbouring positions, and there no entry index occurs in two frames. Within one frame, later runs replace earlier
+neighbouring positions, and there no entry index occurs in two frames. Within one frame, later stretches replace earlier
 ones.
 """
 
@@ -118,12 +118,12 @@ def read_entries(
 def _add_entries(entries: list[bytes], data: bytes, offset: int, first_index: int, last_index: int) -> None:
     """Add a frame's wanted entries, replacing those with the same index.
 
-    Skip a run that would leave a gap: a later run of the same frame goes back and fills it.
+    Skip a stretch that would leave a gap: a later stretch of the same frame goes back and fills it.
     """
-    _, _, runs = decode_body(data, offset)
-    for run in runs:
-        skipped = max(first_index - run.first_index, 0)
-        wanted = run.entries[skipped : max(last_index + 1 - run.first_index, 0)]
-        position = run.first_index + skipped - first_index
+    _, _, stretches = decode_body(data, offset)
+    for stretch in stretches:
+        skipped = max(first_index - stretch.first_index, 0)
+        wanted = stretch.entries[skipped : max(last_index + 1 - stretch.first_index, 0)]
+        position = stretch.first_index + skipped - first_index
         if wanted and position <= len(entries):
             entries[position:] = wanted

@@ -48,7 +48,7 @@ from raftnode.storage.log_format import (
 )
 from raftnode.storage.log_index import LogIndex
 from raftnode.storage.segments import Segment, segment_number, segment_path
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 
 _ZERO_HEAD = bytes(FRAME_HEAD_BYTES)
 
@@ -96,15 +96,15 @@ class FoundLog:
         """The index after the last entry."""
         return self.first_index + len(self.entries)
 
-    def add_run(self, run: EntriesRun) -> None:
+    def add_stretch(self, stretch: Stretch) -> None:
         """Append entries after removing those from the same index on. Raises BadFrame if there would be a gap."""
-        if not 1 <= run.first_index <= self.next_index:
-            raise BadFrame(f"entry {run.first_index} follows entry {self.next_index - 1}")
-        if run.first_index < self.next_index:
-            self._truncate(run.first_index)
-        if not self.terms or self.terms[-1][1] != run.term:
-            self.terms.append((run.first_index, run.term))
-        self.entries += run.entries if run.last_index > self.covered_index else [b""] * len(run.entries)
+        if not 1 <= stretch.first_index <= self.next_index:
+            raise BadFrame(f"entry {stretch.first_index} follows entry {self.next_index - 1}")
+        if stretch.first_index < self.next_index:
+            self._truncate(stretch.first_index)
+        if not self.terms or self.terms[-1][1] != stretch.term:
+            self.terms.append((stretch.first_index, stretch.term))
+        self.entries += stretch.entries if stretch.last_index > self.covered_index else [b""] * len(stretch.entries)
 
     def _truncate(self, index: int) -> None:
         del self.entries[max(index - self.first_index, 0) :]
@@ -130,16 +130,16 @@ class FoundLog:
             return None
         return next(term for first_index, term in reversed(self.terms) if first_index <= index)
 
-    def runs_from(self, index: int) -> tuple[EntriesRun, ...]:
+    def stretches_from(self, index: int) -> tuple[Stretch, ...]:
         """Return the entries from ``index`` on."""
         bounds = [*self.terms, (self.next_index, 0)]
-        runs = []
+        stretches = []
         for (begin, term), (end, _) in pairwise(bounds):
             begin = max(begin, index)
             if begin < end:
                 entries = tuple(self.entries[begin - self.first_index : end - self.first_index])
-                runs.append(EntriesRun(begin, term, entries))
-        return tuple(runs)
+                stretches.append(Stretch(begin, term, entries))
+        return tuple(stretches)
 
 
 def find_log(
@@ -233,7 +233,7 @@ def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, 
     entries, covered_index = log.entries, log.covered_index
     add_entry = entries.append
     while offset + FRAME_HEAD_BYTES <= limit:
-        magic, check, _, previous, body_bytes, flags, run_count, number = FRAME_HEAD.unpack_from(data, offset)
+        magic, check, _, previous, body_bytes, flags, stretch_count, number = FRAME_HEAD.unpack_from(data, offset)
         body = offset + FRAME_HEAD_BYTES
         end = body + body_bytes
         if (
@@ -245,7 +245,7 @@ def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, 
         ):
             break
         entry = body + ONE_ENTRY_HEAD.size
-        if run_count == 1 and not flags and entry <= end:
+        if stretch_count == 1 and not flags and entry <= end:
             first_index, term, count, _, size = ONE_ENTRY_HEAD.unpack_from(data, body)
         else:
             first_index = term = count = size = 0
@@ -273,15 +273,15 @@ def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, 
 
 def _add_frame(log: FoundLog, path: Path, data: bytes, offset: int, segment: int) -> None:
     try:
-        hard_state, reset, runs = decode_body(data, offset)
+        hard_state, reset, stretches = decode_body(data, offset)
         if hard_state is not None:
             log.hard_state = hard_state
         if reset is not None:
             log.reset(reset[0])
-        if runs:
-            log.index.add(min([run.first_index for run in runs]), log.next_index, segment, offset)
-        for run in runs:
-            log.add_run(run)
+        if stretches:
+            log.index.add(min([stretch.first_index for stretch in stretches]), log.next_index, segment, offset)
+        for stretch in stretches:
+            log.add_stretch(stretch)
     except BadFrame as error:
         raise LogCorrupt(path, offset, str(error)) from error
 

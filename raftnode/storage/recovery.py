@@ -26,7 +26,7 @@ from raftnode.storage.reserve import RESERVE_NAME
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.segments import segment_path
 from raftnode.storage.snapshots import FoundSnapshots, SnapshotMeta, SnapshotStore, find_snapshots
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 
 
 @attrs.frozen(slots=True)
@@ -38,7 +38,7 @@ class Recovered:
     """The snapshot to start from: the newest good one."""
     first_index: int
     """Where the log starts: after the snapshot, or at 1. The log may be empty."""
-    runs: tuple[EntriesRun, ...]
+    stretches: tuple[Stretch, ...]
     """The log's entries from first_index on, without gaps."""
     torn: Torn | None
     clock_us: int
@@ -51,7 +51,7 @@ class Recovered:
     @property
     def last_index(self) -> int:
         """The last entry's index, or first_index - 1 if the log is empty."""
-        return self.runs[-1].last_index if self.runs else self.first_index - 1
+        return self.stretches[-1].last_index if self.stretches else self.first_index - 1
 
 
 def recover(
@@ -86,17 +86,17 @@ def recover(
     _remove(filesystem, temporary + found.leftovers)
     log = SegmentedLog.reopen(filesystem, directory, identity, health, found, segment_bytes)
     first_index = 1
-    runs: tuple[EntriesRun, ...] = ()
+    stretches: tuple[Stretch, ...] = ()
     if snapshot is not None:
         first_index = snapshot.index + 1
         if is_stale:
             _reset_stale(log, snapshot)
     if not is_stale:
-        runs = found.runs_from(first_index)
+        stretches = found.stretches_from(first_index)
     damaged = tuple(
         str(damage) for index, _, damage in found_snapshots.damaged if snapshot is None or index > snapshot.index
     )
-    return log, snapshots, Recovered(found.hard_state, snapshot, first_index, runs, found.torn, *clock, damaged)
+    return log, snapshots, Recovered(found.hard_state, snapshot, first_index, stretches, found.torn, *clock, damaged)
 
 
 def choose_snapshot(log: FoundLog, snapshots: FoundSnapshots) -> tuple[SnapshotMeta | None, bool]:

@@ -50,7 +50,7 @@ from raftnode.storage.segments import (
     segment_path,
     write_blank,
 )
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 
 BIG_SAVE_BYTES = 128 * 1024
 """If saves are on average this big, new segments aren't filled with zeros first."""
@@ -235,17 +235,17 @@ class SegmentedLog:
         return not self._prepare_lock.locked() and not self._closed and self._health.failure is None
 
     def save(
-        self, hard_state: HardState | None, runs: Sequence[EntriesRun], reset: tuple[int, int] | None = None
+        self, hard_state: HardState | None, stretches: Sequence[Stretch], reset: tuple[int, int] | None = None
     ) -> None:
         """Save everything with one flush.
 
         ``reset`` empties the log first, which then continues after this (index, term).
 
-        Raises DiskFull, DiskFailed; ValueError for runs that would leave a gap.
+        Raises DiskFull, DiskFailed; ValueError for stretches that would leave a gap.
         """
         self._require_open()
-        next_index, lowest_index = self._check_order(runs, reset)
-        body = encode_body(hard_state, runs, reset)
+        next_index, lowest_index = self._check_order(stretches, reset)
+        body = encode_body(hard_state, stretches, reset)
         frame_bytes = body.frame_bytes
         try:
             self._write(body)
@@ -264,7 +264,7 @@ class SegmentedLog:
             if reset is not None:
                 self._first_index = lowest_index = reset[0] + 1
                 self._index.clear()
-            if runs:
+            if stretches:
                 offset = self._position.offset - frame_bytes
                 self._index.add(lowest_index, self._next_index, self._segments[-1].number, offset)
         self._next_index = next_index
@@ -302,20 +302,20 @@ class SegmentedLog:
         if self._closed:
             raise ValueError("the log is closed")
 
-    def _check_order(self, runs: Sequence[EntriesRun], reset: tuple[int, int] | None) -> tuple[int, int]:
-        """Return the index after these runs, and the lowest index that they or the reset replace."""
+    def _check_order(self, stretches: Sequence[Stretch], reset: tuple[int, int] | None) -> tuple[int, int]:
+        """Return the index after these stretches, and the lowest index that they or the reset replace."""
         first_index, next_index, lowest_index = self._first_index, self._next_index, self._next_index
         if reset is not None:
             first_index = next_index = reset[0] + 1
             lowest_index = 0
-        for run in runs:
-            if not first_index <= run.first_index <= next_index or not run.entries:
+        for stretch in stretches:
+            if not first_index <= stretch.first_index <= next_index or not stretch.entries:
                 raise ValueError(
-                    f"{len(run.entries)} entries from {run.first_index} can't follow those up to {next_index - 1}"
+                    f"{len(stretch.entries)} entries from {stretch.first_index} can't follow entry {next_index - 1}"
                 )
-            if run.first_index < lowest_index:
-                lowest_index = run.first_index
-            next_index = run.first_index + len(run.entries)
+            if stretch.first_index < lowest_index:
+                lowest_index = stretch.first_index
+            next_index = stretch.first_index + len(stretch.entries)
         return next_index, lowest_index
 
     def _write(self, body: FrameBody) -> None:

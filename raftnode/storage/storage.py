@@ -52,7 +52,7 @@ from raftnode.storage.log_recovery import Torn
 from raftnode.storage.recovery import Recovered, recover
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotReceiver, SnapshotStore, SnapshotWriter
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 
 __all__ = [
     "Corrupt",
@@ -201,15 +201,15 @@ class Storage:
         """The size of the log without its oldest and its newest segment."""
         return self._log.inner_bytes
 
-    def save(self, hard_state: HardState | None, runs: Sequence[EntriesRun]) -> None:
+    def save(self, hard_state: HardState | None, stretches: Sequence[Stretch]) -> None:
         """Save a hard state, entries or both, as a whole and with one flush.
 
         An entry replaces an earlier one with the same index, and removes everything after that.
 
-        Raises DiskFull, DiskFailed; ValueError for runs that would leave a gap.
+        Raises DiskFull, DiskFailed; ValueError for stretches that would leave a gap.
         """
-        if hard_state is not None or runs:
-            self._log.save(hard_state, runs)
+        if hard_state is not None or stretches:
+            self._log.save(hard_state, stretches)
 
     @property
     def is_log_upgraded(self) -> bool:

@@ -25,7 +25,7 @@ class HardState:
 
 
 @value
-class EntriesRun:
+class Stretch:
     """Consecutive log entries of one term. They replace all entries at these indexes and later."""
 
     first_index: int
@@ -65,9 +65,9 @@ class Persisted:
     """
 
     term: int
-    """The term of the ready value's last run; 0 if it had no entries."""
+    """The term of the ready value's last stretch; 0 if it had no entries."""
     index: int
-    """The index of that run's last entry; 0 if there were no entries."""
+    """The index of that stretch's last entry; 0 if there were no entries."""
     hard_state: HardState | None = None
     """The ready value's hard state, if it had one."""
 

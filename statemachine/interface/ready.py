@@ -4,7 +4,7 @@ The caller may do these things in this order:
 
 1. Send ``messages`` at once, even before anything is saved. (A leader writes its disk in parallel with its followers,
    thesis 10.2.1.)
-2. Save ``hard_state`` and ``runs`` together, then step :class:`~statemachine.interface.events.Persisted`.
+2. Save ``hard_state`` and ``stretches`` together, then step :class:`~statemachine.interface.events.Persisted`.
 3. Send ``messages_after_save`` when this ready value and all before it are saved.
 4. Apply entries up to ``commit_index`` in order, at any pace.
 5. Answer the reads of a confirmed barrier when its read index is applied.
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import attrs
 
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from statemachine.interface.messages import InstallSnapshot, Message, ServerId
 from statemachine.interface.values import value
 
@@ -95,9 +95,9 @@ class Ready:
 
     hard_state: HardState | None = None
     log_reset: LogReset | None = None
-    """To do before ``runs`` are saved."""
-    runs: list[EntriesRun] = attrs.field(factory=list)
-    """Entries to save, in order. Each run replaces all entries from its first index on."""
+    """To do before ``stretches`` are saved."""
+    stretches: list[Stretch] = attrs.field(factory=list)
+    """Entries to save, in order. Each stretch replaces all entries from its first index on."""
     messages: list[Outgoing] = attrs.field(factory=list)
     messages_after_save: list[Outgoing] = attrs.field(factory=list)
     commit_index: int = 0
@@ -115,7 +115,7 @@ class Ready:
     @property
     def must_save(self) -> bool:
         """Whether there is anything to save."""
-        return self.hard_state is not None or bool(self.runs) or self.log_reset is not None
+        return self.hard_state is not None or bool(self.stretches) or self.log_reset is not None
 
     @property
     def is_empty(self) -> bool:

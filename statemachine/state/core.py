@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
 from statemachine.interface.configuration import CONFIGURATION_KIND, Configuration
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from statemachine.interface.messages import Message, ServerId
 from statemachine.interface.options import Options
 from statemachine.interface.ready import LogReset, Outgoing, Ready
@@ -142,7 +142,7 @@ class Core(ABC):
     def append_to_log(self, term: int, entries: tuple[bytes, ...]) -> None:
         """Append entries and have them saved."""
         first_index = self.log.last_index + 1
-        self.output.runs.append(EntriesRun(first_index, term, entries))
+        self.output.stretches.append(Stretch(first_index, term, entries))
         self.log.append(term, entries)
         if self._find_configurations(first_index, entries):
             self.members_changed()
@@ -167,7 +167,7 @@ class Core(ABC):
         self.configuration = self._configurations[0][1]
         self.members_changed()
         self.log.reset(index, term)
-        self.output.runs.clear()
+        self.output.stretches.clear()
         self.output.log_reset = LogReset(index, term)
         self.disk.truncated(0)
         self.disk.covered(index)

@@ -6,7 +6,7 @@ from collections import deque
 
 import attrs
 
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from statemachine.interface.messages import InstallSnapshot, ServerId
 from statemachine.state.log import Log
 
@@ -55,7 +55,7 @@ class Restored:
 
     hard_state: HardState = _NEVER_VOTED
     snapshot: SnapshotMeta | None = None
-    runs: tuple[EntriesRun, ...] = ()
+    stretches: tuple[Stretch, ...] = ()
     """The log's entries in order. The first one follows the snapshot or is covered by it."""
 
     def build_log(self) -> tuple[Log, bool]:
@@ -66,22 +66,22 @@ class Restored:
         Raises:
             ValueError: Entries are missing, or have a later term than any that was saved.
         """
-        snapshot, runs = self.snapshot, self.runs
+        snapshot, stretches = self.snapshot, self.stretches
         index, term = (snapshot.last_included_index, snapshot.last_included_term) if snapshot is not None else (0, 0)
         log = Log(index, term)
-        if not runs:
+        if not stretches:
             return log, True
-        next_index = runs[0].first_index
+        next_index = stretches[0].first_index
         if next_index > index + 1:
             raise ValueError(f"the restored log begins at {next_index}, the snapshot ends at {index}")
         agrees = next_index == index + 1
-        for run in runs:
-            if run.first_index != next_index:
+        for stretch in stretches:
+            if stretch.first_index != next_index:
                 raise ValueError(f"the restored log has no entry {next_index}")
-            next_index = run.last_index + 1
-            agrees = agrees or (run.term == term and run.first_index <= index <= run.last_index)
-            if agrees and run.last_index > index:
-                log.append(run.term, run.entries[max(index + 1 - run.first_index, 0) :])
+            next_index = stretch.last_index + 1
+            agrees = agrees or (stretch.term == term and stretch.first_index <= index <= stretch.last_index)
+            if agrees and stretch.last_index > index:
+                log.append(stretch.term, stretch.entries[max(index + 1 - stretch.first_index, 0) :])
         if log.last_term > max(self.hard_state.current_term, term):
             raise ValueError("the restored log has entries of a later term than the hard state")
         return log, agrees
@@ -133,10 +133,10 @@ class DiskState:
         self._hard_state_saving = None
         return now_us - self._saving_since_us
 
-    def save_entries(self, last_run: EntriesRun) -> None:
-        """Note that a ready value includes entries, the last of which are ``last_run``."""
-        last_index = last_run.last_index
-        self._saves.append(_Save(last_run.term, last_index, last_index))
+    def save_entries(self, last_stretch: Stretch) -> None:
+        """Note that a ready value includes entries, the last of which are ``last_stretch``."""
+        last_index = last_stretch.last_index
+        self._saves.append(_Save(last_stretch.term, last_index, last_index))
 
     def entries_saved(self, term: int, index: int) -> bool:
         """Note that a save and all before it are done; return whether ``persisted_index`` has grown."""

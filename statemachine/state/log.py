@@ -1,6 +1,6 @@
 """The replicated log.
 
-Entries are the submitted bytes, without an object for each. Terms change rarely, so they are kept as runs of entries
+Entries are the submitted bytes, without an object for each. Terms change rarely, so the log notes stretches of entries
 that share a term.
 
 * Entries up to ``base_index`` are gone: a snapshot covers them. Their last term, ``base_term``, is still needed to
@@ -20,8 +20,8 @@ class Log:
 
     __slots__ = (
         "_entries",
-        "_run_firsts",
-        "_run_terms",
+        "_stretch_firsts",
+        "_stretch_terms",
         "base_index",
         "base_term",
         "last_index",
@@ -33,8 +33,8 @@ class Log:
     def __init__(self, base_index: int = 0, base_term: int = 0) -> None:
         """Begin with no entries after ``base_index``."""
         self._entries: list[bytes] = []
-        self._run_firsts: list[int] = []
-        self._run_terms: list[int] = []
+        self._stretch_firsts: list[int] = []
+        self._stretch_terms: list[int] = []
         self.base_index = base_index
         self.base_term = base_term
         self.last_index = base_index
@@ -58,7 +58,7 @@ class Log:
             return self.base_term
         if not self.base_index < index <= self.last_index:
             return None
-        return self._run_terms[bisect_right(self._run_firsts, index) - 1]
+        return self._stretch_terms[bisect_right(self._stretch_firsts, index) - 1]
 
     def entries(self, first_index: int, last_index: int) -> list[bytes]:
         """Return the entries from ``first_index`` to ``last_index``, both included. They must be in memory."""
@@ -66,25 +66,25 @@ class Log:
         assert first_index >= offset, f"entry {first_index} isn't in memory, where entry {offset} is the first"
         return self._entries[first_index - offset : last_index + 1 - offset]
 
-    def run_from(self, first_index: int, bytes_max: int) -> tuple[int, tuple[bytes, ...]]:
+    def stretch_from(self, first_index: int, bytes_max: int) -> tuple[int, tuple[bytes, ...]]:
         """Return entries from ``first_index`` on that share a term, and that term.
 
         There are as many as fit into ``bytes_max``, but at least one. ``first_index`` must be in memory.
         """
         if first_index == self.last_index:
             return self.last_term, (self._entries[-1],)
-        run = bisect_right(self._run_firsts, first_index) - 1
+        stretch = bisect_right(self._stretch_firsts, first_index) - 1
         start = first_index - self.memory_base - 1
-        end = self._run_end(run) - self.memory_base
+        end = self._stretch_end(stretch) - self.memory_base
         stop = start + fitting(self._entries, bytes_max, start, end)
-        return self._run_terms[run], tuple(self._entries[start:stop])
+        return self._stretch_terms[stretch], tuple(self._entries[start:stop])
 
-    def last_of_run(self, index: int) -> int:
+    def last_of_stretch(self, index: int) -> int:
         """Return the last index up to which all entries have the same term as the one at ``index``."""
-        return self._run_end(bisect_right(self._run_firsts, index) - 1)
+        return self._stretch_end(bisect_right(self._stretch_firsts, index) - 1)
 
-    def _run_end(self, run: int) -> int:
-        return self._run_firsts[run + 1] - 1 if run + 1 < len(self._run_firsts) else self.last_index
+    def _stretch_end(self, stretch: int) -> int:
+        return self._stretch_firsts[stretch + 1] - 1 if stretch + 1 < len(self._stretch_firsts) else self.last_index
 
     def count_matching(self, first_index: int, term: int, count: int) -> int:
         """Return how many of ``count`` entries of ``term`` from ``first_index`` on the log has already.
@@ -93,10 +93,10 @@ class Log:
         """
         if first_index > self.last_index:
             return 0
-        run = bisect_right(self._run_firsts, first_index) - 1
-        if self._run_terms[run] != term:
+        stretch = bisect_right(self._stretch_firsts, first_index) - 1
+        if self._stretch_terms[stretch] != term:
             return 0
-        return min(count, self._run_end(run) + 1 - first_index)
+        return min(count, self._stretch_end(stretch) + 1 - first_index)
 
     def last_index_not_after(self, index: int, term: int) -> int:
         """Return the highest index up to ``index`` whose entry has no later term than ``term``.
@@ -104,16 +104,16 @@ class Log:
         The result is never below ``base_index``: that entry is committed, so it agrees with every leader's log.
         """
         index = min(index, self.last_index)
-        run = bisect_right(self._run_terms, term)
-        if run < len(self._run_firsts):
-            index = min(index, self._run_firsts[run] - 1)
+        stretch = bisect_right(self._stretch_terms, term)
+        if stretch < len(self._stretch_firsts):
+            index = min(index, self._stretch_firsts[stretch] - 1)
         return max(index, self.base_index)
 
     def append(self, term: int, entries: Sequence[bytes]) -> None:
         """Append entries of ``term``, which is not earlier than the last term."""
-        if not self._run_terms or self._run_terms[-1] != term:
-            self._run_firsts.append(self.last_index + 1)
-            self._run_terms.append(term)
+        if not self._stretch_terms or self._stretch_terms[-1] != term:
+            self._stretch_firsts.append(self.last_index + 1)
+            self._stretch_terms.append(term)
             self.last_term = term
         self._entries += entries
         self.last_index += len(entries)
@@ -122,11 +122,11 @@ class Log:
     def truncate(self, last_index: int) -> None:
         """Drop all entries after ``last_index``, which is at least ``memory_base``."""
         self._drop_from_memory(last_index - self.memory_base, len(self._entries))
-        keep = bisect_right(self._run_firsts, last_index)
-        del self._run_firsts[keep:]
-        del self._run_terms[keep:]
+        keep = bisect_right(self._stretch_firsts, last_index)
+        del self._stretch_firsts[keep:]
+        del self._stretch_terms[keep:]
         self.last_index = last_index
-        self.last_term = self._run_terms[-1] if self._run_terms else self.base_term
+        self.last_term = self._stretch_terms[-1] if self._stretch_terms else self.base_term
 
     def compact(self, first_index_kept: int) -> None:
         """Drop the entries before ``first_index_kept``, which is at most ``last_index + 1``."""
@@ -136,16 +136,16 @@ class Log:
         new_base_term = self.term_at(new_base)
         assert new_base_term is not None, "compaction reaches past the end of the log"
         self.forget(new_base)
-        keep_from = max(bisect_right(self._run_firsts, first_index_kept) - 1, 0)
-        del self._run_firsts[:keep_from]
-        del self._run_terms[:keep_from]
+        keep_from = max(bisect_right(self._stretch_firsts, first_index_kept) - 1, 0)
+        del self._stretch_firsts[:keep_from]
+        del self._stretch_terms[:keep_from]
         self.base_index = new_base
         self.base_term = new_base_term
         if new_base == self.last_index:
-            self._run_firsts.clear()
-            self._run_terms.clear()
+            self._stretch_firsts.clear()
+            self._stretch_terms.clear()
         else:
-            self._run_firsts[0] = first_index_kept
+            self._stretch_firsts[0] = first_index_kept
 
     def limit_memory(self, bytes_max: int, last_index: int) -> None:
         """Drop the oldest entries, up to ``last_index``, from memory until the rest has at most ``bytes_max`` bytes."""
@@ -172,14 +172,14 @@ class Log:
         """Drop all entries and continue after a snapshot (thesis, Figure 5.3, step 6)."""
         self._entries.clear()
         self.memory_bytes = 0
-        self._run_firsts.clear()
-        self._run_terms.clear()
+        self._stretch_firsts.clear()
+        self._stretch_terms.clear()
         self.base_index = self.memory_base = self.last_index = base_index
         self.base_term = self.last_term = base_term
 
-    def runs(self) -> list[tuple[int, int]]:
-        """Return the first index and the term of each run of entries that share a term."""
-        return list(zip(self._run_firsts, self._run_terms, strict=True))
+    def stretches(self) -> list[tuple[int, int]]:
+        """Return the first index and the term of each stretch of entries that share a term."""
+        return list(zip(self._stretch_firsts, self._stretch_terms, strict=True))
 
 
 def fitting(entries: Sequence[bytes], bytes_max: int, start: int = 0, end: int | None = None) -> int:

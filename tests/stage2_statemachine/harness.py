@@ -253,7 +253,7 @@ class Cluster:
             raft = server.raft
             lines.append(
                 f"{server.server_id}: {raft.role.value} of {raft.leader_id} term {raft.current_term}"
-                f" vote {raft.voted_for} log {raft.log.base_index}-{raft.log.last_index} {raft.log.runs()[-4:]}"
+                f" vote {raft.voted_for} log {raft.log.base_index}-{raft.log.last_index} {raft.log.stretches()[-4:]}"
                 f" commit {raft.commit_index}"
                 f" applied {server.applied_index} persisted {raft.persisted_index} progress {raft.progress}"
             )

@@ -12,12 +12,12 @@ import attrs
 from statemachine.interface.configuration import CONFIGURATION_KIND, Configuration
 from statemachine.interface.events import (
     EntriesRead,
-    EntriesRun,
     HardState,
     Persisted,
     SnapshotInstalled,
     SnapshotRefused,
     SnapshotTaken,
+    Stretch,
 )
 from statemachine.interface.messages import InstallSnapshot
 from statemachine.interface.options import Options
@@ -49,8 +49,8 @@ class Disk:
             self.entries.clear()
         if ready.hard_state is not None:
             self.hard_state = ready.hard_state
-        for run in ready.runs:
-            self.append(run, len(run.entries))
+        for stretch in ready.stretches:
+            self.append(stretch, len(stretch.entries))
 
     def save_prefix(self, ready: Ready, generator: random.Random) -> None:
         """Carry out a part of the saves: the hard state first, then entries in order."""
@@ -59,24 +59,24 @@ class Disk:
         may_have_forgotten = self.hard_state.may_have_forgotten
         if ready.hard_state is not None:
             self.hard_state = ready.hard_state
-        for run in ready.runs:
-            count = generator.randint(0, len(run.entries))
-            self.append(run, count)
-            if count < len(run.entries):
+        for stretch in ready.stretches:
+            count = generator.randint(0, len(stretch.entries))
+            self.append(stretch, count)
+            if count < len(stretch.entries):
                 # The real disk saves both or neither, so the flag is never cleared without the entries.
                 self.hard_state = attrs.evolve(self.hard_state, may_have_forgotten=may_have_forgotten)
                 break
 
-    def append(self, run: EntriesRun, count: int) -> None:
-        """Append the first ``count`` entries of a run."""
+    def append(self, stretch: Stretch, count: int) -> None:
+        """Append the first ``count`` entries of a stretch."""
         if count == 0:
             return
-        kept = run.first_index - self.base_index - 1
+        kept = stretch.first_index - self.base_index - 1
         assert 0 <= kept <= len(self.entries), "a hole in the log on disk"
         del self.terms[kept:]
         del self.entries[kept:]
-        self.terms.extend([run.term] * count)
-        self.entries.extend(run.entries[:count])
+        self.terms.extend([stretch.term] * count)
+        self.entries.extend(stretch.entries[:count])
 
     def save_chunks(self, received: list[ChunkReceived]) -> None:
         """Write pieces of a snapshot; offset 0 begins a new one."""
@@ -100,16 +100,16 @@ class Disk:
 
     def restored(self) -> Restored:
         """Return what a server finds when it starts from this disk."""
-        runs: list[EntriesRun] = []
+        stretches: list[Stretch] = []
         for index, (term, entry) in enumerate(zip(self.terms, self.entries, strict=True), self.base_index + 1):
-            if runs and runs[-1].term == term:
-                runs[-1] = attrs.evolve(runs[-1], entries=(*runs[-1].entries, entry))
+            if stretches and stretches[-1].term == term:
+                stretches[-1] = attrs.evolve(stretches[-1], entries=(*stretches[-1].entries, entry))
             else:
-                runs.append(EntriesRun(index, term, (entry,)))
+                stretches.append(Stretch(index, term, (entry,)))
         snapshot = self.snapshots[-1][0] if self.snapshots else None
-        if snapshot is not None and not runs:
+        if snapshot is not None and not stretches:
             self.base_index = snapshot.last_included_index
-        return Restored(hard_state=self.hard_state, snapshot=snapshot, runs=tuple(runs))
+        return Restored(hard_state=self.hard_state, snapshot=snapshot, stretches=tuple(stretches))
 
 
 class Server:
@@ -176,8 +176,8 @@ class Server:
 
     def persisted(self, ready: Ready) -> Persisted:
         """Return the event for a ready value that is on disk."""
-        run = ready.runs[-1] if ready.runs else EntriesRun(1, 0, ())
-        return Persisted(run.term, run.last_index, ready.hard_state)
+        stretch = ready.stretches[-1] if ready.stretches else Stretch(1, 0, ())
+        return Persisted(stretch.term, stretch.last_index, ready.hard_state)
 
     def take_snapshot(self, kept: int) -> SnapshotTaken | None:
         """Write a snapshot of the applied state; keep ``kept`` entries before it in the log."""

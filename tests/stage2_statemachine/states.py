@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import attrs
 
 from statemachine.interface.configuration import Configuration
-from statemachine.interface.events import EntriesRun, Event, HardState, Persisted, Receive, Timeout
+from statemachine.interface.events import Event, HardState, Persisted, Receive, Stretch, Timeout
 from statemachine.interface.messages import AppendEntries, AppendEntriesResult, Message, RequestVoteResult, ServerId
 from statemachine.interface.options import Options
 from statemachine.interface.ready import Ready
@@ -28,9 +28,9 @@ def entry(index: int, term: int) -> bytes:
     return f"{term}.{index}".encode()
 
 
-def runs_of(terms: Iterable[int], first_index: int = 1) -> tuple[EntriesRun, ...]:
+def stretches_of(terms: Iterable[int], first_index: int = 1) -> tuple[Stretch, ...]:
     """A log by the terms of its entries."""
-    return tuple(EntriesRun(i, term, (entry(i, term),)) for i, term in enumerate(terms, first_index))
+    return tuple(Stretch(i, term, (entry(i, term),)) for i, term in enumerate(terms, first_index))
 
 
 def server(
@@ -47,7 +47,9 @@ def server(
     terms = tuple(terms)
     first_index = snapshot.last_included_index + 1 if snapshot is not None else 1
     restored = Restored(
-        hard_state=HardState(max(term, *terms, 0), voted_for), snapshot=snapshot, runs=runs_of(terms, first_index)
+        hard_state=HardState(max(term, *terms, 0), voted_for),
+        snapshot=snapshot,
+        stretches=stretches_of(terms, first_index),
     )
     return Raft(server_id, configuration, options, FixedDice(server_id), restored, 0)
 
@@ -66,8 +68,8 @@ def save_all(raft: Raft, now_us: int | None = None) -> list[Ready]:
 
 def saved(raft: Raft, ready: Ready, now_us: int | None = None) -> None:
     """Step the event for a ready value that is on disk."""
-    run = ready.runs[-1] if ready.runs else EntriesRun(1, 0, ())
-    raft.step(Persisted(run.term, run.last_index, ready.hard_state), raft.now_us if now_us is None else now_us)
+    stretch = ready.stretches[-1] if ready.stretches else Stretch(1, 0, ())
+    raft.step(Persisted(stretch.term, stretch.last_index, ready.hard_state), raft.now_us if now_us is None else now_us)
 
 
 def follower(terms: Iterable[int] = (), *, term: int, leader: ServerId | None = 2, **more: object) -> Raft:
@@ -182,7 +184,7 @@ def output_of(ready: Ready) -> dict[str, object]:
     values = {
         "hard_state": ready.hard_state,
         "log_reset": ready.log_reset,
-        "runs": ready.runs,
+        "stretches": ready.stretches,
         "send": sent(ready),
         "send_after_save": sent_after_save(ready),
         "barriers": ready.barriers,

@@ -61,10 +61,10 @@ def test_term_at(log: Log, index: int, term: int | None) -> None:
         (4, 6, (4, (b"4.4", b"4.5"))),
     ],
 )
-def test_run_from_takes_one_term_and_what_fits(
+def test_stretch_from_takes_one_term_and_what_fits(
     first: int, bytes_max: int, expected: tuple[int, tuple[bytes, ...]]
 ) -> None:
-    assert log_of(1, 1, 4, 4, 4).run_from(first, bytes_max) == expected
+    assert log_of(1, 1, 4, 4, 4).stretch_from(first, bytes_max) == expected
 
 
 @pytest.mark.parametrize(
@@ -104,15 +104,20 @@ def test_a_reset_log_begins_behind_the_snapshot() -> None:
     log.reset(9, 3)
     assert (log.first_index, log.last_index, log.last_term) == (10, 9, 3)
     log.append(5, [b"x", b"y"])
-    assert log.runs() == [(10, 5)]
+    assert log.stretches() == [(10, 5)]
     assert contents(log) == [(10, 5, b"x"), (11, 5, b"y")]
 
 
 def test_compaction_keeps_what_is_behind_it() -> None:
     log = log_of(1, 1, 2, 4, 4, 6)
-    for first, runs in ((2, [(2, 1), (3, 2), (4, 4), (6, 6)]), (4, [(4, 4), (6, 6)]), (5, [(5, 4), (6, 6)]), (7, [])):
+    for first, stretches in (
+        (2, [(2, 1), (3, 2), (4, 4), (6, 6)]),
+        (4, [(4, 4), (6, 6)]),
+        (5, [(5, 4), (6, 6)]),
+        (7, []),
+    ):
         log.compact(first)
-        assert (log.runs(), log.first_index, log.last_index, log.last_term) == (runs, first, 6, 6)
+        assert (log.stretches(), log.first_index, log.last_index, log.last_term) == (stretches, first, 6, 6)
         log.compact(first - 1)
         assert log.first_index == first
 
@@ -204,9 +209,9 @@ class LogMachine(RuleBasedStateMachine):
         assert log.last_index - log.base_index == len(self.model)
         for index, term, _ in self.model:
             others = [other for other, other_term, _ in self.model if other_term == term]
-            assert log.last_of_run(index) == max(others)
+            assert log.last_of_stretch(index) == max(others)
         terms = groupby(self.model, key=lambda each: each[1])
-        assert log.runs() == [(next(group)[0], term) for term, group in terms]
+        assert log.stretches() == [(next(group)[0], term) for term, group in terms]
 
     @invariant()
     def same_conflict_hints(self) -> None:
@@ -222,12 +227,12 @@ TestLogMachine = LogMachine.TestCase
 
 
 @given(st.lists(st.integers(1, 3), min_size=1, max_size=20).map(sorted), st.data())
-def test_runs_can_be_sent_one_after_another(terms: list[int], data: st.DataObject) -> None:
+def test_stretches_can_be_sent_one_after_another(terms: list[int], data: st.DataObject) -> None:
     log = log_of(*terms)
     bytes_max = data.draw(st.integers(0, 20))
     index, received = 1, []
     while index <= log.last_index:
-        term, entries = log.run_from(index, bytes_max)
+        term, entries = log.stretch_from(index, bytes_max)
         received += [(term, each) for each in entries]
         index += len(entries)
     assert received == [(term, each) for _, term, each in contents(log)]

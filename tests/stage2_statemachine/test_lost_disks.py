@@ -144,7 +144,7 @@ def test_a_leader_has_nothing_to_catch_up_with() -> None:
     ready = receive(raft, 3, votes)
     assert raft.is_leader
     assert ready.hard_state == HardState(1, 1)
-    assert ready.runs, "both come to disk together"
+    assert ready.stretches, "both come to disk together"
 
 
 @pytest.mark.parametrize("seed", first(4, range(10)))

@@ -8,11 +8,11 @@ import pytest
 
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import (
-    EntriesRun,
     HardState,
     Persisted,
     SnapshotInstalled,
     SnapshotTaken,
+    Stretch,
     Submit,
     Timeout,
 )
@@ -27,17 +27,17 @@ from tests.stage2_statemachine.states import (
     accept,
     entry,
     receive,
-    runs_of,
     saved,
     sent,
     step,
+    stretches_of,
     terms_of,
 )
 
 
 def restored(snapshot: tuple[int, int] | None, first_index: int, *terms: int, term: int = 9) -> Raft:
     meta = SnapshotMeta(*snapshot, 100) if snapshot is not None else None
-    found = Restored(hard_state=HardState(term, None), snapshot=meta, runs=runs_of(terms, first_index))
+    found = Restored(hard_state=HardState(term, None), snapshot=meta, stretches=stretches_of(terms, first_index))
     return Raft(1, THREE, OPTIONS, random.Random(0), found, 0)
 
 
@@ -79,27 +79,27 @@ def test_a_log_that_does_not_agree_with_the_snapshot_is_dropped(first_index: int
     assert raft.ready().log_reset == LogReset(3, 2)
 
 
-def test_one_run_of_many_entries_is_cut_at_the_snapshot() -> None:
-    runs = (EntriesRun(2, 2, (b"2", b"3", b"4")), EntriesRun(5, 4, (b"5",)))
-    found = Restored(hard_state=HardState(4, 1), snapshot=SnapshotMeta(3, 2, 9), runs=runs)
+def test_one_stretch_of_many_entries_is_cut_at_the_snapshot() -> None:
+    stretches = (Stretch(2, 2, (b"2", b"3", b"4")), Stretch(5, 4, (b"5",)))
+    found = Restored(hard_state=HardState(4, 1), snapshot=SnapshotMeta(3, 2, 9), stretches=stretches)
     raft = Raft(1, THREE, OPTIONS, random.Random(0), found, 0)
     assert raft.log.entries(4, 5) == [b"4", b"5"]
 
 
 @pytest.mark.parametrize(
-    ("snapshot", "runs", "term", "why"),
+    ("snapshot", "stretches", "term", "why"),
     [
-        (None, runs_of((1,), 2), 9, "begins at 2"),
-        ((3, 2), runs_of((2,), 5), 9, "begins at 5"),
-        (None, (*runs_of((1,)), *runs_of((1,), 3)), 9, "no entry 2"),
-        (None, runs_of((1, 5)), 4, "later term"),
+        (None, stretches_of((1,), 2), 9, "begins at 2"),
+        ((3, 2), stretches_of((2,), 5), 9, "begins at 5"),
+        (None, (*stretches_of((1,)), *stretches_of((1,), 3)), 9, "no entry 2"),
+        (None, stretches_of((1, 5)), 4, "later term"),
     ],
 )
 def test_contradictory_contents_are_refused(
-    snapshot: tuple[int, int] | None, runs: tuple[EntriesRun, ...], term: int, why: str
+    snapshot: tuple[int, int] | None, stretches: tuple[Stretch, ...], term: int, why: str
 ) -> None:
     meta = SnapshotMeta(*snapshot, 100) if snapshot is not None else None
-    found = Restored(hard_state=HardState(term, None), snapshot=meta, runs=runs)
+    found = Restored(hard_state=HardState(term, None), snapshot=meta, stretches=stretches)
     with pytest.raises(ValueError, match=why):
         Raft(1, THREE, OPTIONS, random.Random(0), found, 0)
 
@@ -202,4 +202,4 @@ def test_a_lone_server_leads_when_its_vote_is_on_disk() -> None:
     assert not raft.accepts_submissions
     saved(raft, ready)
     assert raft.is_leader
-    assert raft.ready().runs == [EntriesRun(1, 1, (b"",))]
+    assert raft.ready().stretches == [Stretch(1, 1, (b"",))]

@@ -308,8 +308,8 @@ def _log(raft: Raft) -> str:
     """The terms of the entries: ``1 1 4``; many of one term are written ``1*200``; ``..5`` are compacted."""
     log = raft.log
     words = [f"..{log.base_index}"] if log.base_index else []
-    runs = [*log.runs(), (log.last_index + 1, 0)]
-    for (first, term), (end, _) in itertools.pairwise(runs):
+    stretches = [*log.stretches(), (log.last_index + 1, 0)]
+    for (first, term), (end, _) in itertools.pairwise(stretches):
         count = end - first
         words += [f"{term}*{count}"] if count > 5 else [str(term)] * count
     return " ".join(words)

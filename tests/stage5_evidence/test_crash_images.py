@@ -21,7 +21,7 @@ from raftnode.storage.log_format import SegmentHeader
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.segments import SpareSegments
 from statemachine.interface.events import HardState
-from tests.stage3_raftnode.storage.storage_tools import run, small_segments
+from tests.stage3_raftnode.storage.storage_tools import small_segments, stretch
 from tests.stage5_evidence.crash_images import __main__ as program
 from tests.stage5_evidence.crash_images import blobs, flips
 from tests.stage5_evidence.crash_images.flips import judge_flips
@@ -275,9 +275,9 @@ def test_a_save_while_a_snapshot_gets_its_name_is_recorded_in_between() -> None:
     with small_pieces():
         life = Life()
         life.open()
-        life.save(None, run(1, 1, b"a"))
+        life.save(None, stretch(1, 1, b"a"))
         begin = len(life.recorder.operations)
-        life.recorder.interrupt(Kind.RENAME, "snapshot", lambda: life.save(None, run(2, 1, b"b")))
+        life.recorder.interrupt(Kind.RENAME, "snapshot", lambda: life.save(None, stretch(2, 1, b"b")))
         life.take_snapshot(1, 1)
         kinds = [operation.kind for operation in life.recorder.operations[begin:]]
     assert kinds == [

@@ -76,14 +76,14 @@ def check(directory: Path) -> Contents | None:
         assert log is not None, "the owner was found there"
         snapshot, is_stale = choose_snapshot(log, snapshots)
         first_index = 1 if snapshot is None else snapshot.index + 1
-        runs = () if is_stale else log.runs_from(first_index)
+        stretches = () if is_stale else log.stretches_from(first_index)
         in_log: set[BlobId] = set()
-        files, replica = replay(store, snapshot, runs, lambda blob: in_log.add(blob.id))
+        files, replica = replay(store, snapshot, stretches, lambda blob: in_log.add(blob.id))
         damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files, in_log)
     finally:
         if lock is not None:
             filesystem.close(lock)
-    last_term = runs[-1].term if runs else snapshot.term if snapshot is not None else 0
+    last_term = stretches[-1].term if stretches else snapshot.term if snapshot is not None else 0
     return Contents(
         server_id=owner.server_id,
         term=last_term,

@@ -72,7 +72,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
             writer.append(chunk)
         writer.commit()
         storage.reset_to(index, term)
-        last_term = recovered.runs[-1].term if recovered.runs else snapshot_term
+        last_term = recovered.stretches[-1].term if recovered.stretches else snapshot_term
         storage.save_clock(max(saved_time_us(recovered, last_term), replica.clock_us), term)
     finally:
         storage.close()
@@ -91,7 +91,7 @@ def _save_blobs(storage: Storage, recovered: Recovered, needed: Collection[BlobI
                 raise StorageError(f"{directory.path_of(blob.id)} was damaged in this machine's memory") from error
 
     if needed:
-        replay(storage.snapshots, recovered.snapshot, recovered.runs, save)
+        replay(storage.snapshots, recovered.snapshot, recovered.stretches, save)
     directory.flush()
 
 
@@ -109,7 +109,7 @@ def _open(
     while True:
         storage, recovered = Storage.open(directory, owner, filesystem, damaged)
         try:
-            return storage, recovered, *replay(storage.snapshots, recovered.snapshot, recovered.runs, on_sealed)
+            return storage, recovered, *replay(storage.snapshots, recovered.snapshot, recovered.stretches, on_sealed)
         except SnapshotCorrupt as error:
             storage.close()
             if error.path in damaged:

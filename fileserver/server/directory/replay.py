@@ -12,13 +12,13 @@ from raftnode.sessions.replica import Replica
 from raftnode.storage.errors import StorageError, WrongDirectory
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
 from raftnode.versions import ReleaseTooOld
-from statemachine.interface.events import EntriesRun
+from statemachine.interface.events import Stretch
 
 
 def replay(
     snapshots: SnapshotStore,
     snapshot: SnapshotMeta | None,
-    runs: Iterable[EntriesRun],
+    stretches: Iterable[Stretch],
     on_sealed: Callable[[Blob], None] = lambda _blob: None,
 ) -> tuple[Store, Replica]:
     """Apply all entries, also those at the end that may not be committed.
@@ -39,8 +39,8 @@ def replay(
     try:
         if snapshot is not None:
             load_at_start(replica, snapshots, snapshot)
-        for run in runs:
-            for index, entry in enumerate(run.entries, run.first_index):
+        for stretch in stretches:
+            for index, entry in enumerate(stretch.entries, stretch.first_index):
                 while replica.applied_index < index:  # An entry at which many files expire takes several calls.
                     replica.apply(index, entry)
     except ReleaseTooOld as error:

@@ -163,7 +163,7 @@ class Replication:
         if message is None:
             term, entries = 0, tuple[bytes, ...]()
             if with_entries:
-                term, entries = self._raft.log.run_from(previous + 1, self._raft.options.append_bytes_max)
+                term, entries = self._raft.log.stretch_from(previous + 1, self._raft.options.append_bytes_max)
             message = self._built[previous, with_entries] = self._message(previous, term, entries)
         return message
 
@@ -189,7 +189,7 @@ class Replication:
         first_index = progress.next_index
         if progress.reading_from != first_index:
             progress.reading_from = first_index
-            last_index = min(self._raft.log.memory_base, self._raft.log.last_of_run(first_index))
+            last_index = min(self._raft.log.memory_base, self._raft.log.last_of_stretch(first_index))
             self._raft.output.entries_to_read.append(EntriesToRead(server, first_index, last_index))
 
     def entries_read(self, event: EntriesRead) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from statemachine.interface.events import EntriesRun, HardState, Receive, Submit, Timeout
+from statemachine.interface.events import HardState, Receive, Stretch, Submit, Timeout
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,
@@ -157,7 +157,7 @@ def test_append_entries_3_a_conflicting_entry_and_all_that_follow_are_deleted() 
     raft = states.follower((1, 2, 2, 2, 3), term=4)
     ready = receive(raft, 2, AppendEntries(4, 2, 2, 2, 4, (b"x",), 0, 1))
     assert terms_of(raft) == [1, 2, 4]
-    assert ready.runs == [EntriesRun(3, 4, (b"x",))]
+    assert ready.stretches == [Stretch(3, 4, (b"x",))]
 
 
 @pytest.mark.parametrize(
@@ -185,7 +185,7 @@ def test_append_entries_4_new_entries_are_appended_and_saved_before_the_answer()
     """ "4. Append any new entries not already in the log"."""
     raft = states.follower((1,), term=2)
     ready = receive(raft, 2, AppendEntries(2, 2, 0, 0, 1, (entry(1, 1), b"new"), 0, 1))
-    assert ready.runs == [EntriesRun(2, 1, (b"new",))]
+    assert ready.stretches == [Stretch(2, 1, (b"new",))]
     assert sent(ready) == []
     assert sent_after_save(ready) == [(2, AppendEntriesResult(2, True, 2, 0, 0, 1))]
 
@@ -393,7 +393,7 @@ def test_leaders_append_commands_and_respond_when_they_are_applied() -> None:
     raft = states.leader(term=4)
     accept(raft, 2)
     ready = step(raft, Submit((b"a", b"b")))
-    assert (ready.runs, ready.commit_index) == ([EntriesRun(2, 4, (b"a", b"b"))], 1)
+    assert (ready.stretches, ready.commit_index) == ([Stretch(2, 4, (b"a", b"b"))], 1)
     saved(raft, ready)
     accept(raft, 2)
     assert raft.ready().commit_index == 3

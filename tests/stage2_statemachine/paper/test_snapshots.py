@@ -293,7 +293,7 @@ def test_an_installed_snapshot_otherwise_discards_the_whole_log(terms: tuple[int
     receive(raft, 2, AppendEntries(5, 2, 0, 0, 1, (b"unsaved",), 0, 1))
     ready = step(raft, SnapshotInstalled(3, 1, 9))
     assert (terms_of(raft), raft.log.last_index, raft.commit_index, raft.persisted_index) == ([], 3, 3, 3)
-    assert (ready.log_reset, ready.runs) == (LogReset(3, 1), [])
+    assert (ready.log_reset, ready.stretches) == (LogReset(3, 1), [])
 
 
 def test_an_older_snapshot_changes_nothing() -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from statemachine.interface.events import (
-    EntriesRun,
     Receive,
+    Stretch,
 )
 from statemachine.interface.messages import (
     NO_ROUND,
@@ -43,7 +43,7 @@ ROWS["AppendEntries, equal term: a candidate follows, and entries are taken"] = 
         followed(role, leader=2)
         | {"log": [(1, b"1.1"), (2, b"2.2"), (4, b"4.3"), (5, b"5.4")]}
         | {"committed": 3, "known_committed": 3},
-        {"runs": [EntriesRun(4, 5, (b"5.4",))], "send_after_save": [(2, accepted(5, 4))]},
+        {"stretches": [Stretch(4, 5, (b"5.4",))], "send_after_save": [(2, accepted(5, 4))]},
     )
     for role in (F, P, C)
 ]
@@ -69,7 +69,7 @@ ROWS["AppendEntries, equal term, a conflict: the log is cut there"] = [
         followed(role, leader=2)
         | {"log": [(1, b"1.1"), (2, b"2.2"), (5, b"5.3")], "saved": 2}
         | {"committed": 3, "known_committed": 9},
-        {"runs": [EntriesRun(3, 5, (b"5.3",))], "send_after_save": [(2, accepted(5, 3))]},
+        {"stretches": [Stretch(3, 5, (b"5.3",))], "send_after_save": [(2, accepted(5, 3))]},
     )
     for role in (F, P, C)
 ]
@@ -89,7 +89,7 @@ ROWS["AppendEntries, higher term: followed, and entries are taken"] = [
         followed(role, leader=2, term=6)
         | {"log": [(1, b"1.1"), (2, b"2.2"), (4, b"4.3"), (6, b"6.4")]}
         | ({"saved": 3} if role is L else {}),
-        new_term() | {"runs": [EntriesRun(4, 6, (b"6.4",))], "send_after_save": [(2, accepted(6, 4))]},
+        new_term() | {"stretches": [Stretch(4, 6, (b"6.4",))], "send_after_save": [(2, accepted(6, 4))]},
     )
     for role in (F, P, C, L)
 ]

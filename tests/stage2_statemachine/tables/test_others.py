@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from statemachine.interface.events import (
-    EntriesRun,
     HardState,
     PeerConnected,
     PeerDisconnected,
@@ -14,6 +13,7 @@ from statemachine.interface.events import (
     SnapshotRefused,
     SnapshotReplaced,
     SnapshotTaken,
+    Stretch,
     Submit,
     Timeout,
     TransferLeadership,
@@ -57,7 +57,7 @@ ROWS["Submit at the leader: appended"] = [
         L,
         Submit((b"x",), waiting=frozenset({2, 9})),
         {"log": [(1, b"1.1"), (2, b"2.2"), (4, b"4.3"), (5, b""), (5, b"x")], "2.commit_wanted": 5},
-        {"runs": [EntriesRun(5, 5, (b"x",))]},
+        {"stretches": [Stretch(5, 5, (b"x",))]},
     )
 ]
 ROWS["Submit, of nothing"] = [Row(role, Submit(())) for role in (F, P, C, L)]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from statemachine.interface.events import (
-    EntriesRun,
     Receive,
+    Stretch,
 )
 from statemachine.interface.messages import (
     AppendEntries,
@@ -144,7 +144,7 @@ ROWS["RequestVoteResult, equal term, yes: a majority makes a leader"] = [
         | {name: value for name, value in state_of(server_in(L)).items() if name[0] in "23"}
         | {f"{server}.last_contact_us": NOW_US[C] for server in (2, 3)},
         {
-            "runs": [EntriesRun(4, 5, (b"",))],
+            "stretches": [Stretch(4, 5, (b"",))],
             "send": [(server, AppendEntries(5, 1, 3, 4, 0, (), 2, 0)) for server in (2, 3)],
         },
     )

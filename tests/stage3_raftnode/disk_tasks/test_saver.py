@@ -9,14 +9,14 @@ import attrs
 import pytest
 import trio
 
-from raftnode.disk_tasks.saver import SAVE_BYTES_MAX, SAVE_RUNS_MAX, DiskSpeed, Saver
+from raftnode.disk_tasks.saver import SAVE_BYTES_MAX, SAVE_STRETCHES_MAX, DiskSpeed, Saver
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
 from statemachine.interface.messages import InstallSnapshot
 from statemachine.interface.ready import ChunkReceived, Ready
-from tests.stage3_raftnode.storage.storage_tools import open_storage, recover, run
+from tests.stage3_raftnode.storage.storage_tools import open_storage, recover, stretch
 
 CHUNK_BYTES = 200_000
 
@@ -90,9 +90,9 @@ async def test_a_vote_does_not_wait_for_a_snapshot_without_room() -> None:
 async def test_much_data_that_has_accumulated_is_saved_in_parts() -> None:
     """One frame of the log can't hold any amount of data."""
     async with open_saving() as saving:
-        count = 2 * SAVE_RUNS_MAX + 5
-        readies = [Ready(runs=[run(index, 1, b"x")]) for index in range(1, count + 1)]
-        readies += [Ready(runs=[run(count + 1 + number, 1, bytes(SAVE_BYTES_MAX))]) for number in range(2)]
+        count = 2 * SAVE_STRETCHES_MAX + 5
+        readies = [Ready(stretches=[stretch(index, 1, b"x")]) for index in range(1, count + 1)]
+        readies += [Ready(stretches=[stretch(count + 1 + number, 1, bytes(SAVE_BYTES_MAX))]) for number in range(2)]
         for ready in readies:
             saving.save(ready)
         await saving.until_saved(readies[-1])

@@ -15,7 +15,7 @@ from raftnode.sessions.entries import encode_tick
 from raftnode.sessions.replica import Replica
 from raftnode.storage.storage import Recovered
 from statemachine.interface.configuration import Configuration
-from statemachine.interface.events import EntriesRun, HardState, Persisted, Receive, Timeout
+from statemachine.interface.events import HardState, Persisted, Receive, Stretch, Timeout
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,
@@ -63,8 +63,8 @@ def test_it_only_moves_forward() -> None:
 
 def follower(*terms: int, current_term: int = 5) -> Raft:
     """Return server 2 of three, with a log entry for each of these terms."""
-    runs = tuple(EntriesRun(index, term, (b"",)) for index, term in enumerate(terms, 1))
-    restored = Restored(hard_state=HardState(current_term, None), runs=runs)
+    stretches = tuple(Stretch(index, term, (b"",)) for index, term in enumerate(terms, 1))
+    restored = Restored(hard_state=HardState(current_term, None), stretches=stretches)
     return Raft(2, Configuration(frozenset({1, 2, 3})), Options(), Random(1), restored, 0)
 
 
@@ -182,8 +182,10 @@ def leader_of(term: int) -> Raft:
     )
     raft.step(Timeout(), 10**9)
     for ready in iter(lambda: raft.ready() if raft.has_output else None, None):
-        run = ready.runs[-1] if ready.runs else None
-        raft.step(Persisted(run.term if run else 0, run.last_index if run else 0, ready.hard_state), 10**9)
+        stretch = ready.stretches[-1] if ready.stretches else None
+        raft.step(
+            Persisted(stretch.term if stretch else 0, stretch.last_index if stretch else 0, ready.hard_state), 10**9
+        )
     assert raft.is_leader
     assert raft.log.last_term == term
     return raft

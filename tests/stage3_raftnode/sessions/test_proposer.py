@@ -417,7 +417,7 @@ class World(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.servers = {server_id: Server(server_id, nonce=server_id) for server_id in (1, 2, 3)}
-        self.runs = 3
+        self.stretches = 3
         self.leader_id = 1
         self.committed: list[bytes] = []
         self.uncommitted: list[bytes] = []
@@ -515,15 +515,15 @@ class World(RuleBasedStateMachine):
             restore.finish()
             server.proposer.restored()
 
-    @precondition(lambda self: self.runs < 8)
+    @precondition(lambda self: self.stretches < 8)
     @rule(server_id=servers_ids)
     def restart(self, server_id: int) -> None:
         """Its messages don't outlive it: a new connection takes the place of the old one."""
         self.collect()
-        self.runs += 1
+        self.stretches += 1
         self.waiting = {payload: owner for payload, owner in self.waiting.items() if owner != server_id}
         self.network = [message for message in self.network if message[0] != server_id]
-        server = self.servers[server_id] = Server(server_id, nonce=self.runs)
+        server = self.servers[server_id] = Server(server_id, nonce=self.stretches)
         server.raft.now_us = self.now_us
         for other in self.servers.values():
             # What it forwarded to leaders that have not put it into their logs is gone with their turns.

@@ -15,7 +15,7 @@ from raftnode.storage import reserve, segments
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import DiskFull, Recovered, SnapshotMeta, Storage, StorageIdentity
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 
 IDENTITY = StorageIdentity(cluster="demo", server_id=3)
 DIRECTORY = Path("/data/server-3")
@@ -24,22 +24,22 @@ State: TypeAlias = tuple[HardState, tuple[int, int] | None, tuple[tuple[int, int
 """The hard state, the snapshot's (index, term), and (index, term, entry) of each entry after it."""
 
 
-def run(first_index: int, term: int, *entries: bytes) -> EntriesRun:
-    return EntriesRun(first_index, term, entries)
+def stretch(first_index: int, term: int, *entries: bytes) -> Stretch:
+    return Stretch(first_index, term, entries)
 
 
-def flat(runs: tuple[EntriesRun, ...]) -> tuple[tuple[int, int, bytes], ...]:
+def flat(stretches: tuple[Stretch, ...]) -> tuple[tuple[int, int, bytes], ...]:
     return tuple(
-        (entries_run.first_index + position, entries_run.term, entry)
-        for entries_run in runs
-        for position, entry in enumerate(entries_run.entries)
+        (each.first_index + position, each.term, entry)
+        for each in stretches
+        for position, entry in enumerate(each.entries)
     )
 
 
 def state_of(recovered: Recovered) -> State:
     """Return what was recovered, in a form that doesn't depend on how the entries were saved."""
     snapshot = recovered.snapshot
-    entries = flat(recovered.runs)
+    entries = flat(recovered.stretches)
     assert [entry[0] for entry in entries] == list(range(recovered.first_index, recovered.last_index + 1))
     assert recovered.first_index == (snapshot.index + 1 if snapshot else 1)
     return recovered.hard_state, (snapshot.index, snapshot.term) if snapshot else None, entries
@@ -90,11 +90,11 @@ class Model:
     snapshot: tuple[int, int] | None = None
     entries: dict[int, tuple[int, bytes]] = attrs.Factory(dict)
 
-    def save(self, hard_state: HardState | None, runs: tuple[EntriesRun, ...]) -> None:
+    def save(self, hard_state: HardState | None, stretches: tuple[Stretch, ...]) -> None:
         self.hard_state = hard_state or self.hard_state
-        for entries_run in runs:
-            self.entries = {index: entry for index, entry in self.entries.items() if index < entries_run.first_index}
-            for index, term, entry in flat((entries_run,)):
+        for each in stretches:
+            self.entries = {index: entry for index, entry in self.entries.items() if index < each.first_index}
+            for index, term, entry in flat((each,)):
                 self.entries[index] = (term, entry)
 
     def snapshot_taken(self, index: int, term: int) -> None:
@@ -210,9 +210,11 @@ class Workload:
         self.do(action)
         return recovered[0]
 
-    def save(self, hard_state: HardState | None, *runs: EntriesRun) -> None:
+    def save(self, hard_state: HardState | None, *stretches: Stretch) -> None:
         storage = self.storage
-        self.do(lambda: storage.save(hard_state, runs), lambda model: model.save(hard_state, runs), is_save=True)
+        self.do(
+            lambda: storage.save(hard_state, stretches), lambda model: model.save(hard_state, stretches), is_save=True
+        )
 
     def save_clock(self, clock_us: int) -> None:
         self.clocks_us.add(clock_us)

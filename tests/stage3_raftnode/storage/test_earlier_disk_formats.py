@@ -16,7 +16,7 @@ from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_format import HEADER_BYTES, SegmentHeader, decode_header, encode_body, encode_frame
 from raftnode.storage.storage import LogCorrupt, Storage
 from statemachine.interface.events import HardState
-from tests.stage3_raftnode.storage.storage_tools import IDENTITY, flat, opened, recover, run, take_snapshot
+from tests.stage3_raftnode.storage.storage_tools import IDENTITY, flat, opened, recover, stretch, take_snapshot
 
 SALT = 77
 ENTRIES = ((1, 1, b"one"), (2, 1, b"two"), (3, 1, b"3" * 20_000))
@@ -35,7 +35,10 @@ def segment(tmp_path: Path, version: int) -> Path:
         pass
     header = SegmentHeader(IDENTITY.cluster_hash, 3, 1, SALT, 0, 1, 1, HardState(0, None), 0, format_version=version)
     content, check = header.encode(), 0
-    bodies = [encode_body(HardState(1, 2), [run(1, 1, b"one", b"two")]), encode_body(None, [run(3, 1, b"3" * 20_000)])]
+    bodies = [
+        encode_body(HardState(1, 2), [stretch(1, 1, b"one", b"two")]),
+        encode_body(None, [stretch(3, 1, b"3" * 20_000)]),
+    ]
     for sequence, body in enumerate(bodies, start=1):
         check, buffers = encode_frame(body, SALT, check, sequence, CHECKSUMS[version])
         content += b"".join(buffers)
@@ -52,7 +55,7 @@ def change(path: Path, place: int) -> None:
 
 def test_a_log_is_read(segment: Path) -> None:
     recovered = recover(OsFileSystem(), segment.parent)
-    assert flat(recovered.runs) == ENTRIES
+    assert flat(recovered.stretches) == ENTRIES
     assert recovered.hard_state == HardState(1, 2)
     assert recovered.torn is None
 
@@ -66,12 +69,12 @@ def formats_of(directory: Path) -> list[int]:
 def test_a_log_continues_in_a_new_segment(segment: Path, version: int) -> None:
     """Therefore an earlier version refuses the log instead of misreading it."""
     with opened(OsFileSystem(), segment.parent) as (storage, _):
-        storage.save(None, [run(4, 1, b"four")])
-        storage.save(None, [run(5, 1, b"five" * 100_000)])
+        storage.save(None, [stretch(4, 1, b"four")])
+        storage.save(None, [stretch(5, 1, b"five" * 100_000)])
     assert formats_of(segment.parent) == [version, FORMAT_VERSION]
     for _ in range(2):
         recovered = recover(OsFileSystem(), segment.parent)
-        assert flat(recovered.runs) == (*ENTRIES, (4, 1, b"four"), (5, 1, b"five" * 100_000))
+        assert flat(recovered.stretches) == (*ENTRIES, (4, 1, b"four"), (5, 1, b"five" * 100_000))
     assert formats_of(segment.parent) == [version, FORMAT_VERSION]
 
 
@@ -82,15 +85,15 @@ def test_without_room_for_a_segment_a_log_continues_in_the_same_one(
     with monkeypatch.context() as patch:
         patch.setattr("raftnode.storage.segmented_log.SegmentedLog.prepare_next", lambda log: None)
         with opened(OsFileSystem(), segment.parent) as (storage, _):
-            storage.save(None, [run(4, 1, b"four")])
+            storage.save(None, [stretch(4, 1, b"four")])
     assert formats_of(segment.parent) == [version]
-    assert flat(recover(OsFileSystem(), segment.parent).runs) == (*ENTRIES, (4, 1, b"four"))
+    assert flat(recover(OsFileSystem(), segment.parent).stretches) == (*ENTRIES, (4, 1, b"four"))
 
 
 def test_a_torn_end_is_dropped(segment: Path) -> None:
     change(segment, segment.stat().st_size - 100)
     recovered = recover(OsFileSystem(), segment.parent)
-    assert flat(recovered.runs) == ENTRIES[:2]
+    assert flat(recovered.stretches) == ENTRIES[:2]
     assert recovered.torn is not None
 
 

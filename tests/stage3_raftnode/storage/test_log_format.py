@@ -11,7 +11,7 @@ from raftnode.storage.log_format import (
     BODY_BYTES_MAX,
     FRAME_HEAD_BYTES,
     HEADER_BYTES,
-    RUNS_MAX,
+    STRETCHES_MAX,
     BadFrame,
     BadHeader,
     FrameBody,
@@ -25,15 +25,15 @@ from raftnode.storage.log_format import (
     find_frame,
     is_valid,
 )
-from statemachine.interface.events import EntriesRun, HardState
-from tests.stage3_raftnode.storage.storage_tools import IDENTITY, run
+from statemachine.interface.events import HardState, Stretch
+from tests.stage3_raftnode.storage.storage_tools import IDENTITY, stretch
 
 SALT, PREVIOUS, SEQUENCE = 0x1234, 0x5678, 9
 HEADER = SegmentHeader(IDENTITY.cluster_hash, 3, 7, SALT, PREVIOUS, SEQUENCE, 100, HardState(4, 2), 4711)
 
 hard_states = st.builds(HardState, st.integers(0, 2**64 - 1), st.none() | st.integers(1, 2**63))
-entries_runs = st.builds(
-    EntriesRun,
+any_stretch = st.builds(
+    Stretch,
     st.integers(1, 2**63),
     st.integers(1, 2**63),
     st.lists(st.binary(max_size=40), min_size=1, max_size=5).map(tuple),
@@ -42,43 +42,43 @@ entries_runs = st.builds(
 
 def frame(
     hard_state: HardState | None = None,
-    runs: tuple[EntriesRun, ...] = (),
+    stretches: tuple[Stretch, ...] = (),
     reset: tuple[int, int] | None = None,
     salt: int = SALT,
 ) -> bytes:
-    return b"".join(encode_frame(encode_body(hard_state, runs, reset), salt, PREVIOUS, SEQUENCE)[1])
+    return b"".join(encode_frame(encode_body(hard_state, stretches, reset), salt, PREVIOUS, SEQUENCE)[1])
 
 
 @given(
     st.none() | hard_states,
-    st.lists(entries_runs, max_size=4),
+    st.lists(any_stretch, max_size=4),
     st.none() | st.tuples(st.integers(0, 9), st.integers(0, 9)),
 )
 def test_a_frame_can_be_decoded(
-    hard_state: HardState | None, runs: list[EntriesRun], reset: tuple[int, int] | None
+    hard_state: HardState | None, stretches: list[Stretch], reset: tuple[int, int] | None
 ) -> None:
-    data = frame(hard_state, tuple(runs), reset)
+    data = frame(hard_state, tuple(stretches), reset)
     assert len(data) % 8 == 0
-    assert len(data) == encode_body(hard_state, runs, reset).frame_bytes
+    assert len(data) == encode_body(hard_state, stretches, reset).frame_bytes
     assert body_bytes_at(data) == len(data) - FRAME_HEAD_BYTES
     assert body_bytes_at(data[: FRAME_HEAD_BYTES - 1]) == 0
     assert is_valid(data, 0, SALT)
-    assert decode_body(data, 0) == (hard_state, reset, runs)
+    assert decode_body(data, 0) == (hard_state, reset, stretches)
 
 
 def test_big_entries_are_not_copied_and_give_the_same_frame() -> None:
     big = bytes(300_000)
     entries = (b"a", b"b", big, b"c", big, big)
-    check, buffers = encode_frame(encode_body(None, [run(1, 1, *entries)]), SALT, PREVIOUS, SEQUENCE)
+    check, buffers = encode_frame(encode_body(None, [stretch(1, 1, *entries)]), SALT, PREVIOUS, SEQUENCE)
     assert sum(buffer is big for buffer in buffers) == 3
     data = b"".join(buffers)
     assert is_valid(data, 0, SALT)
-    assert decode_body(data, 0)[2] == [run(1, 1, *entries)]
+    assert decode_body(data, 0)[2] == [stretch(1, 1, *entries)]
     assert check == int.from_bytes(data[4:8], "little")
 
 
 def test_any_flipped_byte_makes_a_frame_invalid() -> None:
-    data = bytearray(frame(HardState(1, 2), (run(1, 1, b"entry"),), (5, 1)))
+    data = bytearray(frame(HardState(1, 2), (stretch(1, 1, b"entry"),), (5, 1)))
     for position in range(len(data)):
         data[position] ^= 0x40
         assert not is_valid(bytes(data), 0, SALT)
@@ -89,8 +89,8 @@ def test_any_flipped_byte_makes_a_frame_invalid() -> None:
 
 def test_the_check_depends_on_everything_in_the_head() -> None:
     """The CRC of data followed by its own CRC is a constant, so the position of the head's check matters."""
-    body = encode_body(HardState(1, 2), [run(1, 1, b"entry")])
-    other = encode_body(HardState(1, 2), [run(1, 1, b"Entry")])
+    body = encode_body(HardState(1, 2), [stretch(1, 1, b"entry")])
+    other = encode_body(HardState(1, 2), [stretch(1, 1, b"Entry")])
     places = [(SALT, PREVIOUS, SEQUENCE), (SALT + 1, PREVIOUS, SEQUENCE), (SALT, 0, SEQUENCE), (SALT, PREVIOUS, 1)]
     checks = {encode_frame(body, *place)[0] for place in places} | {encode_frame(other, SALT, PREVIOUS, SEQUENCE)[0]}
     assert len(checks) == 5
@@ -113,7 +113,7 @@ def test_a_client_cannot_forge_a_frame() -> None:
 
 def test_too_big_saves_are_refused() -> None:
     with pytest.raises(ValueError, match="too big"):
-        encode_body(None, [run(1, 1, b"")] * (RUNS_MAX + 1))
+        encode_body(None, [stretch(1, 1, b"")] * (STRETCHES_MAX + 1))
     assert BODY_BYTES_MAX % 8 == 0
 
 
@@ -122,7 +122,7 @@ def test_too_big_saves_are_refused() -> None:
     [
         FrameBody(1, 0, [bytes(8)], 8),  # a hard state cut off
         FrameBody(0, 0, [bytes(8)], 8),  # more than it says
-        FrameBody(0, 1, [bytes(8)], 8),  # a run cut off
+        FrameBody(0, 1, [bytes(8)], 8),  # a stretch cut off
         FrameBody(8, 0, [], 0),  # an unknown flag
     ],
 )

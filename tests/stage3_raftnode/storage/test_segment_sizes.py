@@ -6,7 +6,15 @@ from raftnode.storage.segments import SIZE_BYTES_MIN
 from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
-from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, IDENTITY, log_names, opened, recover, run, state_of
+from tests.stage3_raftnode.storage.storage_tools import (
+    DIRECTORY,
+    IDENTITY,
+    log_names,
+    opened,
+    recover,
+    state_of,
+    stretch,
+)
 
 
 @pytest.mark.parametrize(("segment_bytes", "files"), [(None, 1), (1_000, 10), (4_000, 2)])
@@ -18,7 +26,7 @@ def test_segments_have_the_requested_size(segment_bytes: int | None, files: int)
         storage, _ = Storage.open(DIRECTORY, IDENTITY, disk, segment_bytes=segment_bytes)
         for index, term, entry in entries[begin : begin + 20]:
             storage.prepare_next()
-            storage.save(HardState(1, None), (run(index, term, entry),))
+            storage.save(HardState(1, None), (stretch(index, term, entry),))
         disk.process_killed()
     names = log_names(disk)
     sizes = {len(disk.content(DIRECTORY / name)) for name in names}
@@ -33,13 +41,13 @@ def test_clean_restarts_need_no_new_segments() -> None:
     entries = tuple((index, 1, b"%100d" % index) for index in range(1, 41))
     for index, term, entry in entries:
         with opened(disk) as (storage, _):
-            storage.save(HardState(1, None), (run(index, term, entry),))
+            storage.save(HardState(1, None), (stretch(index, term, entry),))
             storage.prepare_next()
     assert len(log_names(disk)) == 1
     assert state_of(recover(disk)) == (HardState(1, None), None, entries)
     with opened(disk) as (storage, _):
         for index in range(41, 3_000):
-            storage.save(None, (run(index, 1, b"%100d" % index),))
+            storage.save(None, (stretch(index, 1, b"%100d" % index),))
             if storage.needs_next:
                 storage.prepare_next()
         assert len(log_names(disk)) == 2

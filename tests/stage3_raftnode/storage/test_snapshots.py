@@ -38,7 +38,7 @@ from tests.stage3_raftnode.storage.storage_tools import (
     open_storage,
     opened,
     recover,
-    run,
+    stretch,
     take_snapshot,
 )
 
@@ -81,7 +81,7 @@ def test_chunks_can_be_read(chunks: tuple[bytes, ...]) -> None:
 
 def test_a_snapshot_without_chunks_and_one_of_many_mebibytes(tmp_path: Path) -> None:
     with opened(OsFileSystem(), tmp_path) as (storage, _):
-        storage.save(None, [run(1, 1, b"a", b"b")])
+        storage.save(None, [stretch(1, 1, b"a", b"b")])
         empty = storage.snapshots.create(1, 1).commit()
         assert list(storage.snapshots.read(empty)) == []
         big = take_snapshot(storage, 2, 1, *(bytes([number]) * 250_000 for number in range(30)))
@@ -320,7 +320,7 @@ class TestFailures:
             take_snapshot(storage, 7, 2)
         assert storage.failure is not None
         with pytest.raises(DiskFailed):
-            storage.save(None, [run(1, 1, b"a")])
+            storage.save(None, [stretch(1, 1, b"a")])
 
     def test_the_flush_at_the_end_fails(self, disk: SimulatedDisk, storage: Storage) -> None:
         for error, raised in ((errno.ENOSPC, DiskFull), (errno.EIO, DiskFailed)):

@@ -19,8 +19,8 @@ from tests.stage3_raftnode.storage.storage_tools import (
     open_storage,
     opened,
     recover,
-    run,
     small_segments,
+    stretch,
     take_snapshot,
 )
 
@@ -41,7 +41,7 @@ def fill(storage: Storage, first_index: int, last_index: int, content: bytes = b
     for index in range(first_index, last_index + 1):
         if storage.needs_next:
             storage.prepare_next()
-        storage.save(None, [run(index, 1, content * 200)])
+        storage.save(None, [stretch(index, 1, content * 200)])
 
 
 def compacted(disk: SimulatedDisk) -> Storage:
@@ -105,7 +105,7 @@ def test_new_segments_reuse_them() -> None:
     assert len(log_names(disk)) > segments + SPARES_MAX, "then new ones are made"
     assert spare_names(disk) == []
     storage.close()
-    assert flat(recover(disk).runs) == tuple(
+    assert flat(recover(disk).stretches) == tuple(
         (index, 1, (b"x" if index <= 30 else b"y") * 200) for index in range(25, 51)
     )
 

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
 from raftnode.storage.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.storage import DirectoryInUse, Storage, StorageIdentity, WrongDirectory
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,
     IDENTITY,
@@ -24,9 +24,9 @@ from tests.stage3_raftnode.storage.storage_tools import (
     open_storage,
     opened,
     recover,
-    run,
     small_segments,
     state_of,
+    stretch,
     take_snapshot,
 )
 
@@ -49,7 +49,7 @@ def wants_segment(storage: Storage) -> bool:
 def test_a_new_directory_is_empty(place: Place) -> None:
     recovered = recover(*place)
     assert recovered.hard_state == HardState(0, None)
-    assert (recovered.snapshot, recovered.first_index, recovered.runs) == (None, 1, ())
+    assert (recovered.snapshot, recovered.first_index, recovered.stretches) == (None, 1, ())
     assert (recovered.torn, recovered.clock_us, recovered.last_index) == (None, 0, 0)
     assert recover(*place) == recovered
 
@@ -70,63 +70,65 @@ def test_a_server_that_lost_its_disk_says_so_until_another_hard_state_is_saved(p
 
 def test_saved_data_is_recovered(place: Place) -> None:
     with opened(*place) as (storage, _):
-        storage.save(HardState(1, 2), [run(1, 1, b"one", b"two")])
-        storage.save(None, [run(3, 1, b"three")])
+        storage.save(HardState(1, 2), [stretch(1, 1, b"one", b"two")])
+        storage.save(None, [stretch(3, 1, b"three")])
         storage.save(HardState(2, None), [])
         storage.save(None, [])
     recovered = recover(*place)
     assert recovered.hard_state == HardState(2, None)
-    assert recovered.runs == (run(1, 1, b"one", b"two", b"three"),)
+    assert recovered.stretches == (stretch(1, 1, b"one", b"two", b"three"),)
     assert recovered.torn is None
 
 
 def test_an_entry_replaces_everything_from_its_index_on(place: Place) -> None:
     with opened(*place) as (storage, _):
-        storage.save(None, [run(1, 1, b"a", b"b", b"c"), run(4, 2, b"d")])
-        storage.save(HardState(3, 1), [run(2, 3, b"B")])
-    assert recover(*place).runs == (run(1, 1, b"a"), run(2, 3, b"B"))
+        storage.save(None, [stretch(1, 1, b"a", b"b", b"c"), stretch(4, 2, b"d")])
+        storage.save(HardState(3, 1), [stretch(2, 3, b"B")])
+    assert recover(*place).stretches == (stretch(1, 1, b"a"), stretch(2, 3, b"B"))
     with opened(*place) as (storage, _):
-        storage.save(None, [run(1, 4, b"A")])
-    assert recover(*place).runs == (run(1, 4, b"A"),)
+        storage.save(None, [stretch(1, 4, b"A")])
+    assert recover(*place).stretches == (stretch(1, 4, b"A"),)
 
 
-def test_runs_in_one_save_may_overlap(place: Place) -> None:
+def test_stretches_in_one_save_may_overlap(place: Place) -> None:
     """This happens when several batches are saved together."""
     with opened(*place) as (storage, _):
-        storage.save(None, [run(1, 1, b"a", b"b"), run(2, 2, b"B", b"C"), run(3, 3, b"c"), run(4, 3, b"d")])
-    assert recover(*place).runs == (run(1, 1, b"a"), run(2, 2, b"B"), run(3, 3, b"c", b"d"))
+        storage.save(
+            None, [stretch(1, 1, b"a", b"b"), stretch(2, 2, b"B", b"C"), stretch(3, 3, b"c"), stretch(4, 3, b"d")]
+        )
+    assert recover(*place).stretches == (stretch(1, 1, b"a"), stretch(2, 2, b"B"), stretch(3, 3, b"c", b"d"))
 
 
 def test_one_save_is_one_flush_and_nothing_else() -> None:
     disk = SimulatedDisk()
     with opened(disk) as (storage, _):
         calls = disk.call_count
-        storage.save(HardState(1, 2), [run(1, 1, b"one"), run(2, 2, b"two")])
+        storage.save(HardState(1, 2), [stretch(1, 1, b"one"), stretch(2, 2, b"two")])
         assert disk.call_count == calls + 1
 
 
 @pytest.mark.parametrize(
-    "runs",
+    "stretches",
     [
-        [run(4, 1, b"gap")],
-        [run(0, 1, b"too low")],
-        [EntriesRun(3, 1, ())],
-        [run(3, 1, b"c"), run(5, 1, b"gap")],
+        [stretch(4, 1, b"gap")],
+        [stretch(0, 1, b"too low")],
+        [Stretch(3, 1, ())],
+        [stretch(3, 1, b"c"), stretch(5, 1, b"gap")],
     ],
 )
-def test_runs_that_would_leave_a_gap_are_refused(runs: list[EntriesRun]) -> None:
+def test_stretches_that_would_leave_a_gap_are_refused(stretches: list[Stretch]) -> None:
     disk = SimulatedDisk()
     with opened(disk) as (storage, _):
-        storage.save(None, [run(1, 1, b"a", b"b")])
+        storage.save(None, [stretch(1, 1, b"a", b"b")])
         with pytest.raises(ValueError, match="can't follow"):
-            storage.save(None, runs)
-        storage.save(None, [run(3, 1, b"c")])
-    assert recover(disk).runs == (run(1, 1, b"a", b"b", b"c"),)
+            storage.save(None, stretches)
+        storage.save(None, [stretch(3, 1, b"c")])
+    assert recover(disk).stretches == (stretch(1, 1, b"a", b"b", b"c"),)
 
 
 def test_a_small_log_is_small_on_disk_and_trimmed_on_close(tmp_path: Path) -> None:
     storage, _ = open_storage(OsFileSystem(), tmp_path)
-    storage.save(None, [run(1, 1, b"a" * 100)])
+    storage.save(None, [stretch(1, 1, b"a" * 100)])
     path = tmp_path / "log-0000000000000001.seg"
     assert path.stat().st_size == 256 * 1024
     assert not storage.needs_next
@@ -142,7 +144,7 @@ def test_segments_grow_and_the_prepared_one_is_used(place: Place) -> None:
         index = 1
         while len(sizes) < 3:
             while not storage.needs_next:
-                storage.save(None, [run(index, 1, bytes(50_000))])
+                storage.save(None, [stretch(index, 1, bytes(50_000))])
                 index += 1
             storage.prepare_next()
             storage.prepare_next()
@@ -164,7 +166,7 @@ def test_segments_for_big_saves_are_not_filled_with_zeros(entry_bytes: int, is_w
     last_pieces = 0
     with opened(disk) as (storage, _):
         for index in range(1, 61):
-            storage.save(None, [run(index, 1, bytes(entry_bytes))])
+            storage.save(None, [stretch(index, 1, bytes(entry_bytes))])
             before = disk.counts[Call.WRITE]
             if storage.needs_next:
                 storage.prepare_next()
@@ -176,22 +178,22 @@ def test_segments_for_big_saves_are_not_filled_with_zeros(entry_bytes: int, is_w
 def test_without_a_prepared_segment_the_current_one_grows(place: Place) -> None:
     big = tuple(os.urandom(100_000) for _ in range(12))
     with opened(*place) as (storage, _):
-        storage.save(None, [run(1, 1, *big)])
+        storage.save(None, [stretch(1, 1, *big)])
         assert storage.needs_next
-        storage.save(None, [run(13, 1, b"more")])
+        storage.save(None, [stretch(13, 1, b"more")])
         storage.prepare_next()
-        storage.save(None, [run(14, 2, *big)])  # bigger than the prepared one
-        storage.save(None, [run(26, 2, b"end")])
+        storage.save(None, [stretch(14, 2, *big)])  # bigger than the prepared one
+        storage.save(None, [stretch(26, 2, b"end")])
     recovered = recover(*place)
-    assert recovered.runs == (run(1, 1, *big, b"more"), run(14, 2, *big, b"end"))
+    assert recovered.stretches == (stretch(1, 1, *big, b"more"), stretch(14, 2, *big, b"end"))
     assert recovered.torn is None
 
 
 def test_a_save_of_more_buffers_than_one_call_accepts(place: Place) -> None:
     entries = tuple(bytes([number % 256]) * 65_536 for number in range(1_100))
     with opened(*place) as (storage, _):
-        storage.save(HardState(1, None), [run(1, 1, *entries)])
-    assert recover(*place).runs == (run(1, 1, *entries),)
+        storage.save(HardState(1, None), [stretch(1, 1, *entries)])
+    assert recover(*place).stretches == (stretch(1, 1, *entries),)
 
 
 def test_reopening_many_times_with_new_segments_and_truncation(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -204,9 +206,9 @@ def test_reopening_many_times_with_new_segments_and_truncation(monkeypatch: pyte
             first_index = max(recovered.last_index + 1 - round_number % 3, 1)
             if storage.needs_next:
                 storage.prepare_next()
-            runs = (run(first_index, round_number, *(bytes([round_number]) * 90 for _ in range(5))),)
-            storage.save(HardState(round_number, 1), runs)
-            model.save(HardState(round_number, 1), runs)
+            stretches = (stretch(first_index, round_number, *(bytes([round_number]) * 90 for _ in range(5))),)
+            storage.save(HardState(round_number, 1), stretches)
+            model.save(HardState(round_number, 1), stretches)
     assert len(log_names(disk)) > 5
     assert state_of(recover(disk)) == model.state()
 
@@ -233,9 +235,9 @@ def test_any_sequence_of_operations(steps: list[tuple[str, int, int]]) -> None:
             last_index = max(model.entries, default=model.snapshot[0] if model.snapshot else 0)
             if name == "save":
                 first_index = max(last_index + 1 - back, model.snapshot[0] + 1 if model.snapshot else 1)
-                runs = (run(first_index, term, bytes(size_bytes), b"x"),)
-                storage.save(HardState(term, None), runs)
-                model.save(HardState(term, None), runs)
+                stretches = (stretch(first_index, term, bytes(size_bytes), b"x"),)
+                storage.save(HardState(term, None), stretches)
+                model.save(HardState(term, None), stretches)
             elif name == "prepare":
                 storage.prepare_next()
             elif name == "snapshot" and model.entries:
@@ -266,7 +268,7 @@ def test_compaction_removes_only_whole_segments_and_never_the_last_one(monkeypat
     with opened(disk) as (storage, _):
         for index in range(1, 31):
             storage.prepare_next()
-            storage.save(None, [run(index, 1, bytes(200))])
+            storage.save(None, [stretch(index, 1, bytes(200))])
         names = log_names(disk)
         with pytest.raises(ValueError, match="no snapshot"):
             storage.compact(2)
@@ -282,7 +284,7 @@ def test_compaction_removes_only_whole_segments_and_never_the_last_one(monkeypat
         storage.compact(31)
         assert log_names(disk) == names[-1:]
     recovered = recover(disk)
-    assert (recovered.first_index, recovered.runs) == (31, ())
+    assert (recovered.first_index, recovered.stretches) == (31, ())
     assert recovered.hard_state == HardState(0, None)
 
 
@@ -293,7 +295,7 @@ def test_compaction_keeps_everything_after_the_snapshot(monkeypatch: pytest.Monk
         storage, _ = open_storage(disk)
         for index in range(1, 31):
             storage.prepare_next()
-            storage.save(None, [run(index, 1, bytes(200))])
+            storage.save(None, [stretch(index, 1, bytes(200))])
         for index in range(1, 31):
             if reopened:
                 disk.process_killed()
@@ -322,12 +324,12 @@ def test_a_reset_removes_segments_that_extend_past_the_snapshot(monkeypatch: pyt
     with opened(disk) as (storage, _):
         for index in range(1, 21):
             storage.prepare_next()
-            storage.save(None, [run(index, 1, bytes(200))])
+            storage.save(None, [stretch(index, 1, bytes(200))])
         take_snapshot(storage, 10, 2)
         storage.reset_to(10, 2)
         assert len(log_names(disk)) == 1
-        storage.save(None, [run(11, 2, b"k")])
-    assert recover(disk).runs == (run(11, 2, b"k"),)
+        storage.save(None, [stretch(11, 2, b"k")])
+    assert recover(disk).stretches == (stretch(11, 2, b"k"),)
 
 
 def test_the_hard_state_outlives_the_segment_it_was_saved_in(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -337,7 +339,7 @@ def test_the_hard_state_outlives_the_segment_it_was_saved_in(monkeypatch: pytest
         storage.save(HardState(7, 5), [])
         for index in range(1, 21):
             storage.prepare_next()
-            storage.save(None, [run(index, 7, bytes(200))])
+            storage.save(None, [stretch(index, 7, bytes(200))])
         take_snapshot(storage, 20, 7)
         storage.compact(21)
         assert "log-0000000000000001.seg" not in log_names(disk)
@@ -350,15 +352,15 @@ def test_segments_whose_entries_were_replaced_are_removed(monkeypatch: pytest.Mo
     storage, _ = open_storage(disk)
     for index in range(1, 21):
         storage.prepare_next()
-        storage.save(None, [run(index, 1, bytes(200))])
+        storage.save(None, [stretch(index, 1, bytes(200))])
     storage.prepare_next()
-    storage.save(None, [run(5, 2, bytes(900))])
+    storage.save(None, [stretch(5, 2, bytes(900))])
     take_snapshot(storage, 4, 1)
     storage.compact(5)
     assert len(log_names(disk)) == 1
     disk.process_killed()
     recovered = recover(disk)
-    assert flat(recovered.runs) == ((5, 2, bytes(900)),)
+    assert flat(recovered.stretches) == ((5, 2, bytes(900)),)
 
 
 def test_segments_whose_entries_were_replaced_are_removed_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -367,9 +369,9 @@ def test_segments_whose_entries_were_replaced_are_removed_after_a_restart(monkey
     with opened(disk) as (storage, _):
         for index in range(1, 21):
             storage.prepare_next()
-            storage.save(None, [run(index, 1, bytes(200))])
+            storage.save(None, [stretch(index, 1, bytes(200))])
         storage.prepare_next()
-        storage.save(None, [run(5, 2, bytes(900))])
+        storage.save(None, [stretch(5, 2, bytes(900))])
     with opened(disk) as (storage, _):
         take_snapshot(storage, 4, 1)
         storage.compact(5)
@@ -378,16 +380,16 @@ def test_segments_whose_entries_were_replaced_are_removed_after_a_restart(monkey
 
 def test_after_a_reset_the_log_continues_after_the_snapshot(place: Place) -> None:
     with opened(*place) as (storage, _):
-        storage.save(HardState(1, None), [run(1, 1, b"a", b"b")])
+        storage.save(HardState(1, None), [stretch(1, 1, b"a", b"b")])
         with pytest.raises(ValueError, match="no snapshot"):
             storage.reset_to(100, 3)
         take_snapshot(storage, 100, 3)
         with pytest.raises(ValueError, match="no snapshot"):
             storage.reset_to(100, 2)
         storage.reset_to(100, 3)
-        storage.save(None, [run(101, 3, b"c")])
+        storage.save(None, [stretch(101, 3, b"c")])
     recovered = recover(*place)
-    assert recovered.runs == (run(101, 3, b"c"),)
+    assert recovered.stretches == (stretch(101, 3, b"c"),)
     assert recovered.hard_state == HardState(1, None)
 
 
@@ -395,14 +397,14 @@ def test_after_a_reset_the_log_continues_after_the_snapshot(place: Place) -> Non
 def test_a_snapshot_that_conflicts_with_the_log_resets_it(place: Place, index: int) -> None:
     """The server died between making a received snapshot durable and resetting the log."""
     with opened(*place) as (storage, _):
-        storage.save(None, [run(1, 1, b"a", b"b", b"c")])
+        storage.save(None, [stretch(1, 1, b"a", b"b", b"c")])
         take_snapshot(storage, index, 4)
     recovered = recover(*place)
-    assert (recovered.first_index, recovered.runs) == (index + 1, ())
+    assert (recovered.first_index, recovered.stretches) == (index + 1, ())
     with opened(*place) as (storage, recovered):
-        assert (recovered.first_index, recovered.runs) == (index + 1, ())
-        storage.save(None, [run(index + 1, 4, b"d")])
-    assert recover(*place).runs == (run(index + 1, 4, b"d"),)
+        assert (recovered.first_index, recovered.stretches) == (index + 1, ())
+        storage.save(None, [stretch(index + 1, 4, b"d")])
+    assert recover(*place).stretches == (stretch(index + 1, 4, b"d"),)
 
 
 def test_a_directory_can_be_opened_only_once(place: Place) -> None:
@@ -473,13 +475,13 @@ def test_saves_go_on_while_the_next_segment_is_prepared(tmp_path: Path, monkeypa
         thread.start()
         try:
             for index in range(1, 1001):
-                storage.save(None, [run(index, 1, b"%d" % index * 30)])
+                storage.save(None, [stretch(index, 1, b"%d" % index * 30)])
         finally:
             saved.set()
             thread.join()
         assert len(list(tmp_path.glob("*.seg"))) > 10
     recovered = recover(OsFileSystem(), tmp_path)
-    assert recovered.runs == (run(1, 1, *(b"%d" % index * 30 for index in range(1, 1001))),)
+    assert recovered.stretches == (stretch(1, 1, *(b"%d" % index * 30 for index in range(1, 1001))),)
 
 
 def test_closing_waits_for_a_segment_being_prepared(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -514,10 +516,10 @@ def test_the_end_of_the_log_is_flushed_when_opened() -> None:
     flushed = disk.counts[Call.FLUSH_DIRECTORY]
     disk.crash_at_call = disk.call_count + 1
     with pytest.raises(SimulatedCrash):
-        storage.save(HardState(3, 1), [run(1, 3, b"a")])
+        storage.save(HardState(3, 1), [stretch(1, 3, b"a")])
     disk.process_killed()
     storage, recovered = open_storage(disk)
-    assert recovered.runs == (run(1, 3, b"a"),)
+    assert recovered.stretches == (stretch(1, 3, b"a"),)
     assert disk.counts[Call.FLUSH_DIRECTORY] > flushed
     disk.power_cut(Random(1), Survival.NOTHING)
-    assert recover(disk).runs == (run(1, 3, b"a"),)
+    assert recover(disk).stretches == (stretch(1, 3, b"a"),)

@@ -15,9 +15,9 @@ from tests.stage3_raftnode.storage.storage_tools import (
     Workload,
     open_storage,
     recover,
-    run,
     small_segments,
     state_of,
+    stretch,
 )
 from tests.support.effort import effort
 
@@ -28,28 +28,28 @@ class Life(Workload):
     def live(self) -> None:
         assert self.open().torn is None
         self.save(HardState(1, None))
-        self.save(HardState(1, 2), run(1, 1, b"a" * 300, b"b"))
+        self.save(HardState(1, 2), stretch(1, 1, b"a" * 300, b"b"))
         self.do(self.storage.prepare_next)
-        self.save(None, run(3, 1, b"c" * 600))
-        self.save(None, run(4, 1, b"d" * 700))
+        self.save(None, stretch(3, 1, b"c" * 600))
+        self.save(None, stretch(4, 1, b"d" * 700))
         self.save_clock(5_000_000)
-        self.save(HardState(3, 3), run(3, 3, b"C" * 300, b"D"), run(5, 3, b"E"))
+        self.save(HardState(3, 3), stretch(3, 3, b"C" * 300, b"D"), stretch(5, 3, b"E"))
         self.do(self.storage.prepare_next)
-        self.save(None, run(6, 3, b"f" * 1500))
+        self.save(None, stretch(6, 3, b"f" * 1500))
         self.take_snapshot(5, 3)
         self.do(lambda: self.storage.compact(6))
         self.do(self.storage.close)
         assert self.open().torn is None
-        self.save(HardState(4, None), run(7, 4, b"g" * 100))
+        self.save(HardState(4, None), stretch(7, 4, b"g" * 100))
         self.do(self.storage.prepare_next)
-        self.save(None, run(8, 4, b"h" * 900))
+        self.save(None, stretch(8, 4, b"h" * 900))
         self.receive_snapshot(40, 6)
         self.reset_to(40, 6)
         self.do(self.storage.prepare_next)
-        self.save(HardState(6, 1), run(41, 6, b"i" * 900))
+        self.save(HardState(6, 1), stretch(41, 6, b"i" * 900))
         self.take_snapshot(41, 6)
         self.do(lambda: self.storage.compact(42))
-        self.save(None, run(42, 6, b"j"))
+        self.save(None, stretch(42, 6, b"j"))
         self.do(self.storage.close)
 
 
@@ -68,8 +68,8 @@ def check_after_crash(disk: SimulatedDisk, allowed: frozenset[State]) -> None:
         assert list(storage.snapshots.read(recovered.snapshot))
     assert not [name for name in disk.list_directory(DIRECTORY) if name.endswith(".tmp")]
     storage.prepare_next()
-    storage.save(HardState(99, 1), [run(recovered.last_index + 1, 99, b"after" * 300)])
-    storage.save(None, [run(recovered.last_index + 2, 99, b"all")])
+    storage.save(HardState(99, 1), [stretch(recovered.last_index + 1, 99, b"after" * 300)])
+    storage.save(None, [stretch(recovered.last_index + 2, 99, b"all")])
     disk.power_cut(Random(0), Survival.NOTHING)
     again = recover(disk)
     assert again.hard_state == HardState(99, 1)

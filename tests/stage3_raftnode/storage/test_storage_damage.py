@@ -14,7 +14,7 @@ from raftnode.storage.log_format import (
     FRAME_HEAD,
     HEADER_BYTES,
     ONE_ENTRY_HEAD,
-    RUN_HEAD,
+    STRETCH_HEAD,
     FrameBody,
     decode_header,
     encode_body,
@@ -32,15 +32,15 @@ from tests.stage3_raftnode.storage.storage_tools import (
     open_storage,
     opened,
     recover,
-    run,
     small_segments,
+    stretch,
     take_snapshot,
 )
 
 SAVES = (
-    (HardState(1, 2), run(1, 1, b"first")),
-    (None, run(2, 1, b"second", b"third")),
-    (HardState(2, 1), run(4, 2, b"last")),
+    (HardState(1, 2), stretch(1, 1, b"first")),
+    (None, stretch(2, 1, b"second", b"third")),
+    (HardState(2, 1), stretch(4, 2, b"last")),
 )
 ENTRIES = ((1, 1, b"first"), (2, 1, b"second"), (3, 1, b"third"), (4, 2, b"last"))
 OFFSETS = tuple(
@@ -106,7 +106,7 @@ def test_any_flipped_byte(state: str, request: pytest.FixtureRequest) -> None:
             assert error.offset == max((offset for offset in OFFSETS if offset <= position), default=0)
         else:
             recovered = recover_real(path)
-            assert flat(recovered.runs) == entries_after(2)
+            assert flat(recovered.stretches) == entries_after(2)
             assert recovered.hard_state == HardState(1, 2)
             assert recovered.torn is not None
             assert (recovered.torn.path, recovered.torn.offset) == (path, OFFSETS[-2])
@@ -122,7 +122,7 @@ def test_a_log_truncated_at_any_offset(closed: Path) -> None:
             continue
         recovered = recover_real(closed)
         saves = sum(offset <= size for offset in OFFSETS[1:])
-        assert flat(recovered.runs) == entries_after(saves)
+        assert flat(recovered.stretches) == entries_after(saves)
         assert (recovered.torn is None) == (size in OFFSETS or not any(good[OFFSETS[saves] : size]))
 
 
@@ -130,25 +130,25 @@ def test_the_next_save_overwrites_a_torn_one(closed: Path) -> None:
     closed.write_bytes(closed.read_bytes()[:-3])
     with opened(OsFileSystem(), closed.parent) as (storage, recovered):
         assert recovered.torn is not None
-        storage.save(HardState(5, 1), [run(4, 5, b"again")])
+        storage.save(HardState(5, 1), [stretch(4, 5, b"again")])
     recovered = recover_real(closed)
     assert recovered.torn is None
-    assert flat(recovered.runs) == (*ENTRIES[:3], (4, 5, b"again"))
+    assert flat(recovered.stretches) == (*ENTRIES[:3], (4, 5, b"again"))
 
 
 def test_a_shorter_save_over_a_longer_torn_one(killed: Path) -> None:
     with opened(OsFileSystem(), killed.parent) as (storage, _):
-        storage.save(None, [run(5, 2, b"\xff" * 5_000)])
+        storage.save(None, [stretch(5, 2, b"\xff" * 5_000)])
     damaged = bytearray(killed.read_bytes())
     damaged[OFFSETS[-1]] ^= 1
     killed.write_bytes(damaged)
     with opened(OsFileSystem(), killed.parent) as (storage, recovered):
-        assert flat(recovered.runs) == ENTRIES
-        storage.save(None, [run(5, 3, b"short")])
+        assert flat(recovered.stretches) == ENTRIES
+        storage.save(None, [stretch(5, 3, b"short")])
         shutil.copy(killed, killed.with_suffix(".copy"))
     shutil.copy(killed.with_suffix(".copy"), killed)
     recovered = recover_real(killed)
-    assert flat(recovered.runs) == (*ENTRIES, (5, 3, b"short"))
+    assert flat(recovered.stretches) == (*ENTRIES, (5, 3, b"short"))
     assert recovered.torn is not None
 
 
@@ -157,7 +157,7 @@ def test_garbage_in_the_zeros_after_the_log_is_torn(killed: Path) -> None:
     damaged[len(damaged) // 2] = 7
     killed.write_bytes(damaged)
     recovered = recover_real(killed)
-    assert flat(recovered.runs) == ENTRIES
+    assert flat(recovered.stretches) == ENTRIES
     assert recovered.torn is not None
     assert recovered.torn.offset == OFFSETS[-1]
 
@@ -186,7 +186,7 @@ def test_a_frame_that_names_another_predecessor_is_corrupt(killed: Path) -> None
     """Its number, salt and checksums are right, but the chain is broken."""
     data = bytearray(killed.read_bytes())
     salt = decode_header(bytes(data)).salt
-    frame = b"".join(encode_frame(encode_body(None, [run(5, 2, b"stranger")]), salt, 0, len(SAVES) + 1)[1])
+    frame = b"".join(encode_frame(encode_body(None, [stretch(5, 2, b"stranger")]), salt, 0, len(SAVES) + 1)[1])
     data[OFFSETS[-1] : OFFSETS[-1] + len(frame)] = frame
     killed.write_bytes(data)
     assert refuse(killed).offset == OFFSETS[-1]
@@ -196,7 +196,7 @@ def test_a_frame_that_names_another_predecessor_is_corrupt(killed: Path) -> None
 def test_file_names_with_other_digits_than_0_to_9_are_ignored(closed: Path, digit: str) -> None:
     for name in (f"log-{digit * 16}.seg", f"snapshot-{digit * 16}-{digit * 16}.snap"):
         (closed.parent / name).write_bytes(b"left alone")
-    assert flat(recover_real(closed).runs) == ENTRIES
+    assert flat(recover_real(closed).stretches) == ENTRIES
 
 
 @pytest.mark.parametrize(
@@ -204,7 +204,7 @@ def test_file_names_with_other_digits_than_0_to_9_are_ignored(closed: Path, digi
     [
         ONE_ENTRY_HEAD.pack(5, 2, 1, 0, 1000) + bytes(12),  # an entry longer than its frame
         ONE_ENTRY_HEAD.pack(5, 2, 1, 0, 4) + bytes(12),  # more than padding after the entry
-        RUN_HEAD.pack(5, 2, 1, 0),  # an entry without a size
+        STRETCH_HEAD.pack(5, 2, 1, 0),  # an entry without a size
         ONE_ENTRY_HEAD.pack(0, 2, 1, 0, 12) + bytes(12),  # an entry with index 0
         ONE_ENTRY_HEAD.pack(9, 2, 1, 0, 12) + bytes(12),  # an entry after a gap
     ],
@@ -225,12 +225,12 @@ def test_a_client_file_that_looks_like_a_log_does_no_harm(closed: Path) -> None:
     for salt in (0, 1):
         looks_valid = b"".join(encode_frame(encode_body(HardState(9, 9), []), salt, 0, 5)[1])
         with opened(OsFileSystem(), closed.parent) as (storage, _):
-            storage.save(None, [run(5, 2, *[looks_valid] * 9)])
+            storage.save(None, [stretch(5, 2, *[looks_valid] * 9)])
         data = bytearray(closed.read_bytes())
         data[OFFSETS[-1] + 40] ^= 1
         closed.write_bytes(data)
         recovered = recover_real(closed)
-        assert flat(recovered.runs) == ENTRIES
+        assert flat(recovered.stretches) == ENTRIES
         assert recovered.torn is not None
 
 
@@ -240,7 +240,7 @@ def many_segments(disk: SimulatedDisk, monkeypatch: pytest.MonkeyPatch, snapshot
     with opened(disk) as (storage, _):
         for index in range(1, 21):
             storage.prepare_next()
-            storage.save(None, [run(index, 1, bytes([index]) * 200)])
+            storage.save(None, [stretch(index, 1, bytes([index]) * 200)])
         if snapshot_index:
             take_snapshot(storage, snapshot_index, 1)
     return [DIRECTORY / name for name in log_names(disk)]
@@ -271,7 +271,7 @@ def test_a_gap_before_the_snapshot_is_an_interrupted_compaction(monkeypatch: pyt
     recovered = recover(disk)
     assert (recovered.first_index, recovered.last_index) == (16, 20)
     assert not {paths[0].name, paths[1].name} & set(log_names(disk))
-    assert recover(disk).runs == recovered.runs
+    assert recover(disk).stretches == recovered.stretches
 
 
 @pytest.mark.parametrize("offset", [0, 50, HEADER_BYTES - 1])
@@ -301,7 +301,7 @@ def test_segments_that_do_not_belong_together(monkeypatch: pytest.MonkeyPatch) -
     paths = many_segments(disk, monkeypatch)
     many_segments(other, monkeypatch)
     with opened(other) as (storage, _):
-        storage.save(None, [run(1, 9, b"something else")])
+        storage.save(None, [stretch(1, 9, b"something else")])
     good = bytes(disk.content(paths[1]))
     disk.content(paths[1])[:] = disk.content(paths[2])
     assert "its header is that of segment 3" in refuse_simulated(disk).why
@@ -313,7 +313,7 @@ def test_segments_that_do_not_belong_together(monkeypatch: pytest.MonkeyPatch) -
 def test_snapshots_without_a_log_are_refused() -> None:
     disk = SimulatedDisk()
     with opened(disk) as (storage, _):
-        storage.save(None, [run(1, 1, b"a")])
+        storage.save(None, [stretch(1, 1, b"a")])
         take_snapshot(storage, 1, 1)
     disk.unlink(DIRECTORY / log_names(disk)[0])
     assert "no log" in refuse_simulated(disk).why
@@ -343,7 +343,7 @@ class TestDamagedSnapshots:
     def with_two(self) -> tuple[SimulatedDisk, Path, Path]:
         disk = SimulatedDisk()
         with opened(disk) as (storage, _):
-            storage.save(None, [run(1, 1, *(b"%d" % index for index in range(1, 11)))])
+            storage.save(None, [stretch(1, 1, *(b"%d" % index for index in range(1, 11)))])
             older = take_snapshot(storage, 4, 1)
             newer = take_snapshot(storage, 8, 1)
         return disk, older.path, newer.path
@@ -415,7 +415,7 @@ class TestDamagedSnapshots:
         """The log ends before it. Its entries were acknowledged, so the server must not go back to an older state."""
         disk = SimulatedDisk()
         with opened(disk) as (storage, _):
-            storage.save(None, [run(1, 1, b"a", b"b")])
+            storage.save(None, [stretch(1, 1, b"a", b"b")])
             take_snapshot(storage, 1, 1)
             received = take_snapshot(storage, 50, 3)
         disk.damage(received.path, 3)

@@ -21,8 +21,8 @@ from tests.stage3_raftnode.storage.storage_tools import (
     open_storage,
     opened,
     recover,
-    run,
     small_segments,
+    stretch,
     take_snapshot,
 )
 
@@ -31,7 +31,7 @@ def fill_segment(storage: Storage, first_index: int = 1) -> int:
     """Save entries until the segment is nearly full. Return the next index."""
     index = first_index
     while not storage.needs_next:
-        storage.save(None, [run(index, 1, bytes(100))])
+        storage.save(None, [stretch(index, 1, bytes(100))])
         index += 1
     return index
 
@@ -54,7 +54,7 @@ class TestDiskFull:
             storage.prepare_next()
             assert flags(storage) == (True, True)
             assert "log-next.tmp" not in disk.list_directory(DIRECTORY)
-            storage.save(HardState(5, 2), [run(index, 1, b"in flight")])  # uses the reserve
+            storage.save(HardState(5, 2), [stretch(index, 1, b"in flight")])  # uses the reserve
             storage.prepare_next()
             assert flags(storage) == (True, True)
             disk.space_bytes = None
@@ -68,13 +68,13 @@ class TestDiskFull:
             for index in range(1, 67):
                 if storage.needs_next:
                     storage.prepare_next()
-                storage.save(None, [run(index, 1, piece)])
+                storage.save(None, [stretch(index, 1, piece)])
         with opened(disk) as (storage, _):
             assert storage.needs_next
             storage.prepare_next()
             no_room(disk)
             for index in range(67, 67 + 32):
-                storage.save(None, [run(index, 1, piece)])
+                storage.save(None, [stretch(index, 1, piece)])
             assert not storage.is_using_reserve
 
     def test_half_of_the_reserve_outlasts_deletes_and_restarts(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,14 +84,14 @@ class TestDiskFull:
         with opened(disk) as (storage, _):
             index = fill_segment(storage)
             no_room(disk)
-            storage.save(None, [run(index, 1, bytes(1000))])
+            storage.save(None, [stretch(index, 1, bytes(1000))])
             storage.prepare_next()
             assert (storage.is_using_reserve, storage.has_room_for_deletes) == (True, True)
         with opened(disk) as (storage, _):
             assert (storage.is_using_reserve, storage.has_room_for_deletes) == (True, True)
             while storage.has_room_for_deletes:
                 index += 1
-                storage.save(None, [run(index, 1, bytes(100))])
+                storage.save(None, [stretch(index, 1, bytes(100))])
             for term in range(2, 30):
                 storage.save(HardState(term, 1), [])
             disk.space_bytes = None
@@ -114,10 +114,10 @@ class TestDiskFull:
         used_bytes = disk.used_bytes()
         for _ in range(3):
             with pytest.raises(DiskFull):
-                storage.save(HardState(9, 9), [run(index, 9, bytes(5_000))])
+                storage.save(HardState(9, 9), [stretch(index, 9, bytes(5_000))])
             assert storage.disk_full
         with pytest.raises(ValueError, match="can't follow"):
-            storage.save(None, [run(index + 1, 9, b"gap")])
+            storage.save(None, [stretch(index + 1, 9, b"gap")])
         assert disk.used_bytes() == used_bytes
         if crash:
             disk.power_cut(Random(left_bytes))
@@ -125,13 +125,13 @@ class TestDiskFull:
             assert recovered.hard_state == HardState(0, None)
             assert recovered.last_index == index - 1
         disk.space_bytes = None
-        storage.save(HardState(2, 1), [run(index, 2, b"short")])
+        storage.save(HardState(2, 1), [stretch(index, 2, b"short")])
         storage.prepare_next()
         assert not storage.disk_full
         disk.process_killed()
         recovered = recover(disk)
         assert recovered.hard_state == HardState(2, 1)
-        assert flat(recovered.runs)[-1] == (index, 2, b"short")
+        assert flat(recovered.stretches)[-1] == (index, 2, b"short")
 
     def test_a_save_that_finds_the_disk_full_when_flushing(self) -> None:
         """The next save may be a different one, and may go to the next segment. The refused one must not come back."""
@@ -143,18 +143,18 @@ class TestDiskFull:
                 index = fill_segment(storage)
                 disk.fail(Call.FLUSH, errno.ENOSPC, times=3)
                 with pytest.raises(DiskFull):
-                    storage.save(HardState(9, 9), [run(index, 9, bytes(200))])
+                    storage.save(HardState(9, 9), [stretch(index, 9, bytes(200))])
                 if prepared:
                     storage.prepare_next()
-                storage.save(HardState(3, 1), [run(index, 3, bytes(500))])
-                storage.save(None, [run(index + 1, 3, b"more")])
+                storage.save(HardState(3, 1), [stretch(index, 3, bytes(500))])
+                storage.save(None, [stretch(index + 1, 3, b"more")])
                 if power_cut:
                     disk.power_cut(Random(1), Survival.NOTHING)
                 else:
                     disk.process_killed()
                 recovered = recover(disk)
                 assert recovered.hard_state == HardState(3, 1)
-                assert flat(recovered.runs)[-2:] == ((index, 3, bytes(500)), (index + 1, 3, b"more"))
+                assert flat(recovered.stretches)[-2:] == ((index, 3, bytes(500)), (index + 1, 3, b"more"))
 
     @pytest.mark.parametrize("copies_on_write", [True, False])
     def test_a_full_disk_takes_votes(self, *, copies_on_write: bool) -> None:
@@ -183,9 +183,9 @@ class TestDiskFull:
             storage.prepare_next()
             disk.fail(Call.RENAME, errno.ENOSPC, times=3)
             with pytest.raises(DiskFull):
-                storage.save(None, [run(index, 1, bytes(800))])
-            storage.save(None, [run(index, 2, bytes(900))])
-        assert flat(recover(disk).runs)[-1] == (index, 2, bytes(900))
+                storage.save(None, [stretch(index, 1, bytes(800))])
+            storage.save(None, [stretch(index, 2, bytes(900))])
+        assert flat(recover(disk).stretches)[-1] == (index, 2, bytes(900))
 
     def test_a_new_server_on_a_failing_disk(self) -> None:
         for call in (Call.RENAME, Call.FLUSH_DIRECTORY):
@@ -222,17 +222,17 @@ class TestDiskFailed:
     def test_after_a_failed_write_or_flush_every_call_is_refused(self, call: Call) -> None:
         disk = SimulatedDisk()
         storage, _ = open_storage(disk)
-        storage.save(None, [run(1, 1, b"a")])
+        storage.save(None, [stretch(1, 1, b"a")])
         snapshot = take_snapshot(storage, 1, 1)
         writer = storage.snapshots.create(1, 1)
         storage.prepare_next()
         disk.fail(call, errno.EIO, ".seg")
         with pytest.raises(DiskFailed, match=r"log-.*Input/output"):
-            storage.save(None, [run(2, 1, b"b")])
+            storage.save(None, [stretch(2, 1, b"b")])
         assert storage.failure
         assert not storage.needs_next
         for refused in (
-            lambda: storage.save(None, [run(2, 1, b"b")]),
+            lambda: storage.save(None, [stretch(2, 1, b"b")]),
             storage.prepare_next,
             lambda: storage.compact(1),
             lambda: storage.reset_to(1, 1),
@@ -251,10 +251,10 @@ class TestDiskFailed:
         """Linux marks the pages as clean after a failed flush, so reading them proves nothing."""
         disk = SimulatedDisk()
         storage, _ = open_storage(disk)
-        storage.save(None, [run(1, 1, b"a")])
+        storage.save(None, [stretch(1, 1, b"a")])
         disk.fail(Call.FLUSH, errno.EIO)
         with pytest.raises(DiskFailed):
-            storage.save(None, [run(2, 1, b"b")])
+            storage.save(None, [stretch(2, 1, b"b")])
         disk.process_killed()
         storage, recovered = open_storage(disk)
         assert recovered.last_index == 2
@@ -264,7 +264,7 @@ class TestDiskFailed:
     def test_a_failed_flush_when_opening(self) -> None:
         disk = SimulatedDisk()
         with opened(disk) as (storage, _):
-            storage.save(None, [run(1, 1, b"a")])
+            storage.save(None, [stretch(1, 1, b"a")])
         for call in (Call.FLUSH, Call.WRITE, Call.FLUSH_DIRECTORY):
             disk.fail(call, errno.EIO)
             with pytest.raises(DiskFailed):
@@ -280,7 +280,7 @@ class TestDiskFailed:
             storage.prepare_next()
             disk.fail(Call.FLUSH_DIRECTORY, error)
             with pytest.raises(DiskFailed):
-                storage.save(None, [run(index, 1, bytes(900))])
+                storage.save(None, [stretch(index, 1, bytes(900))])
             storage.close()
             assert recover(disk).last_index in (index - 1, index)
 
@@ -288,7 +288,7 @@ class TestDiskFailed:
         for call in (Call.WRITE, Call.FLUSH, Call.OPEN):
             disk = SimulatedDisk()
             with opened(disk) as (storage, _):
-                storage.save(None, [run(1, 1, bytes(200_000))])
+                storage.save(None, [stretch(1, 1, bytes(200_000))])
                 disk.fail(call, errno.EIO, "log-next")
                 with pytest.raises(DiskFailed):
                     storage.prepare_next()
@@ -301,7 +301,7 @@ class TestDiskFailed:
         storage, _ = open_storage(disk)
         index = fill_segment(storage)
         storage.prepare_next()
-        storage.save(None, [run(index, 1, bytes(900))])
+        storage.save(None, [stretch(index, 1, bytes(900))])
         take_snapshot(storage, index, 1)
         disk.fail(Call.RENAME, errno.EIO)
         with pytest.raises(DiskFailed, match="removing"):

@@ -16,7 +16,7 @@ from raftnode.storage.errors import EntriesGone
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
 from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from raftnode.storage.storage import DiskFailed, LogCorrupt, Storage
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,
     IDENTITY,
@@ -24,8 +24,8 @@ from tests.stage3_raftnode.storage.storage_tools import (
     log_names,
     open_storage,
     opened,
-    run,
     small_segments,
+    stretch,
     take_snapshot,
 )
 
@@ -64,35 +64,35 @@ def test_entries_are_read_while_the_log_is_written(kind: str, tmp_path: Path) ->
     filesystem, directory = (OsFileSystem(), tmp_path) if kind == "real" else (SimulatedDisk(), DIRECTORY)
     with opened(filesystem, directory) as (storage, _):
         for number in range(1, 40):
-            storage.save(None, [run(2 * number - 1, 1, b"odd %d" % number, b"even %d" % number)])
+            storage.save(None, [stretch(2 * number - 1, 1, b"odd %d" % number, b"even %d" % number)])
             if storage.needs_next:
                 storage.prepare_next()
             assert storage.read_entries(2 * number, 99) == (b"even %d" % number,)
             assert read_all(storage, 1, 2)[0] == b"odd 1"
         assert len(read_all(storage, 3, 78)) == 76
-        storage.save(None, [run(79, 1, b"and on")])
+        storage.save(None, [stretch(79, 1, b"and on")])
     with opened(filesystem, directory) as (storage, _):
         assert read_all(storage, 78, 79) == [b"even 39", b"and on"]
 
 
 def test_a_read_returns_several_saves_but_not_more_than_requested() -> None:
     with opened(SimulatedDisk()) as (storage, _):
-        storage.save(None, [run(1, 1, b"a", b"b")])
+        storage.save(None, [stretch(1, 1, b"a", b"b")])
         storage.save(HardState(2, 1), [])
-        storage.save(None, [run(3, 2, b"c"), run(4, 3, b"d")])
+        storage.save(None, [stretch(3, 2, b"c"), stretch(4, 3, b"d")])
         assert storage.read_entries(1, 4) == (b"a", b"b", b"c", b"d")
         assert storage.read_entries(2, 3) == (b"b", b"c")
 
 
-def random_runs(rng: Random, next_index: int, term: int) -> list[EntriesRun]:
-    """Return runs for one save, which sometimes overlap earlier entries or each other."""
-    runs = []
+def random_stretches(rng: Random, next_index: int, term: int) -> list[Stretch]:
+    """Return stretches for one save, which sometimes overlap earlier entries or each other."""
+    stretches = []
     for _ in range(rng.choice([1, 1, 1, 2, 3])):
         first_index = next_index if rng.random() < 0.7 else rng.randint(max(next_index - 6, 1), next_index)
         entries = tuple(b"%d.%d." % (term, rng.getrandbits(30)) * rng.choice([1, 2, 15]) for _ in range(2))
-        runs.append(EntriesRun(first_index, term, entries[: rng.randint(1, 2)]))
-        next_index, term = runs[-1].last_index + 1, term + 1
-    return runs
+        stretches.append(Stretch(first_index, term, entries[: rng.randint(1, 2)]))
+        next_index, term = stretches[-1].last_index + 1, term + 1
+    return stretches
 
 
 @given(st.integers(0, 2**32))
@@ -103,12 +103,12 @@ def test_all_saved_entries_can_be_read(seed: int) -> None:
         with opened(disk) as (storage, recovered):
             check_against(storage, model, kept_from)
             for _ in range(rng.randint(1, 12)):
-                runs = random_runs(rng, max(model.entries, default=recovered.last_index) + 1, term)
-                if min(each.first_index for each in runs) <= snapshots[-1]:
+                stretches = random_stretches(rng, max(model.entries, default=recovered.last_index) + 1, term)
+                if min(each.first_index for each in stretches) <= snapshots[-1]:
                     continue
-                term += len(runs)
-                storage.save(None, runs)
-                model.save(None, tuple(runs))
+                term += len(stretches)
+                storage.save(None, stretches)
+                model.save(None, tuple(stretches))
                 if storage.needs_next and rng.random() < 0.8:
                     storage.prepare_next()
             check_against(storage, model, kept_from)
@@ -123,12 +123,12 @@ def test_all_saved_entries_can_be_read(seed: int) -> None:
 
 def test_entries_removed_by_a_reset_are_gone() -> None:
     with opened(SimulatedDisk()) as (storage, _):
-        storage.save(None, [run(1, 1, b"a", b"b", b"c")])
+        storage.save(None, [stretch(1, 1, b"a", b"b", b"c")])
         take_snapshot(storage, 9, 2)
         storage.reset_to(9, 2)
         with pytest.raises(EntriesGone, match="entry 3 is no longer"):
             storage.read_entries(3, 3)
-        storage.save(None, [run(10, 2, b"j")])
+        storage.save(None, [stretch(10, 2, b"j")])
         assert storage.read_entries(10, 12) == (b"j",)
         with pytest.raises(EntriesGone, match="entry 9 is no longer"):
             storage.read_entries(9, 10)
@@ -144,7 +144,7 @@ def test_entries_removed_by_a_reset_are_gone() -> None:
 def test_damage_is_described(offset: int, what: str) -> None:
     disk = SimulatedDisk()
     with opened(disk) as (storage, _):
-        storage.save(None, [run(1, 1, b"a" * 50)])
+        storage.save(None, [stretch(1, 1, b"a" * 50)])
         path = DIRECTORY / log_names(disk)[0]
         disk.damage(path, offset)
         with pytest.raises(LogCorrupt, match=f"{path} is {what}"):
@@ -178,7 +178,7 @@ def fill_segments(storage: Storage, first_index: int, count: int) -> int:
     for _ in range(count):
         storage.prepare_next()
         while not storage.needs_next:
-            storage.save(None, [run(index, 1, b"%d" % index * 50)])
+            storage.save(None, [stretch(index, 1, b"%d" % index * 50)])
             index += 1
     return index
 
@@ -203,7 +203,7 @@ def test_segments_that_are_recycled_while_being_read_are_gone(call: Call) -> Non
 def test_a_missing_entry_is_damage() -> None:
     """Only entries that were saved are ever requested."""
     with opened(SimulatedDisk()) as (storage, _):
-        storage.save(None, [run(1, 1, b"a")])
+        storage.save(None, [stretch(1, 1, b"a")])
         with pytest.raises(LogCorrupt, match="entry 5, which was written there, is missing"):
             storage.read_entries(5, 9)
 
@@ -211,23 +211,23 @@ def test_a_missing_entry_is_damage() -> None:
 def test_a_disk_that_cannot_be_read_has_failed() -> None:
     disk = SimulatedDisk()
     storage, _ = open_storage(disk)
-    storage.save(None, [run(1, 1, b"a")])
+    storage.save(None, [stretch(1, 1, b"a")])
     disk.fail(Call.READ, errno.EIO)
     with pytest.raises(DiskFailed, match="reading"):
         storage.read_entries(1, 1)
     with pytest.raises(DiskFailed, match="reading"):
-        storage.save(None, [run(2, 1, b"b")])
+        storage.save(None, [stretch(2, 1, b"b")])
 
 
 def test_recovery_keeps_no_entries_in_memory_that_the_snapshot_covers() -> None:
     disk = SimulatedDisk()
     with opened(disk) as (storage, _):
-        storage.save(None, [run(1, 1, b"one", b"two")])
-        storage.save(None, [run(3, 1, b"three")])
-        storage.save(None, [run(4, 1, b"four", b"five")])
-        storage.save(None, [run(6, 1, b"six")])
+        storage.save(None, [stretch(1, 1, b"one", b"two")])
+        storage.save(None, [stretch(3, 1, b"three")])
+        storage.save(None, [stretch(4, 1, b"four", b"five")])
+        storage.save(None, [stretch(6, 1, b"six")])
     log = log_recovery.find_log(disk, DIRECTORY, disk.list_directory(DIRECTORY), IDENTITY, covered_index=3)
     assert log is not None
     assert log.entries == [b"", b"", b"", b"four", b"five", b"six"]
-    assert log.runs_from(4) == (run(4, 1, b"four", b"five", b"six"),)
+    assert log.stretches_from(4) == (stretch(4, 1, b"four", b"five", b"six"),)
     assert log.term_at(1) == 1

@@ -24,9 +24,9 @@ def verify(cluster: Cluster, server: int) -> tuple[int, str]:
 def alter_file(directory: Path, server: int, name: bytes, **fields) -> None:
     """Change a file in the snapshot of a stopped server, with correct checksums, as a bug or bad memory would."""
     storage, recovered = Storage.open(directory, StorageIdentity("under-test", server), OsFileSystem())
-    store, replica = replay(storage.snapshots, recovered.snapshot, recovered.runs)
+    store, replica = replay(storage.snapshots, recovered.snapshot, recovered.stretches)
     store.table.put(name, store.lookup(name)._replace(**fields))
-    term = recovered.runs[-1].term
+    term = recovered.stretches[-1].term
     writer = storage.snapshots.create(replica.applied_index, term)
     for chunk in replica.snapshot():
         writer.append(chunk)

@@ -36,8 +36,8 @@ from tests.stage3_raftnode.storage.storage_tools import (
     State,
     Workload,
     open_storage,
-    run,
     state_of,
+    stretch,
 )
 from tests.stage5_evidence.crash_images.judge import Wrong
 from tests.stage5_evidence.crash_images.recorder import Image, disk_of, image_of
@@ -147,7 +147,7 @@ def log_case() -> Case:
             hard_state = HardState(term, rng.choice((None, 1, 4)))
             index = max(index - 1, 1)
         entries = [rng.randbytes(rng.choice((20, 200, 700))) for _ in range(rng.choice((1, 1, 3)))]
-        workload.save(hard_state, run(index, term, *entries))
+        workload.save(hard_state, stretch(index, term, *entries))
         index += len(entries)
     return _case("log", workload, disk, lambda name: name.endswith(".seg"))
 
@@ -171,7 +171,7 @@ def snapshot_case(*, log_reaches_back: bool) -> Case:
     rng = Random("snapshot to flip")
     workload.open()
     entries = [rng.randbytes(100) for _ in range(10)]
-    workload.save(HardState(1, 1), run(1, 1, *entries))
+    workload.save(HardState(1, 1), stretch(1, 1, *entries))
     chunks = [rng.randbytes(size) for size in (0, 1, 6_000, 20_000, 9_000, 30_000)]
     chunks.append(rng.randbytes(64 * 1024 - sum(map(len, chunks)) - 8 * (len(chunks) + 1) - 120))
     workload.take_snapshot(8, 1, *chunks)
@@ -179,7 +179,7 @@ def snapshot_case(*, log_reaches_back: bool) -> Case:
         workload.receive_snapshot(40, 2, *chunks)
         disk.unlink(snapshot_path(DIRECTORY, 8, 1))
         workload.reset_to(40, 2)
-    workload.save(HardState(3, 3), run(11 if log_reaches_back else 41, 3, b"last"))
+    workload.save(HardState(3, 3), stretch(11 if log_reaches_back else 41, 3, b"last"))
     name = "snapshot, log reaches back" if log_reaches_back else "snapshot"
     return _case(name, workload, disk, lambda name: name.endswith(".snap"))
 
@@ -190,7 +190,7 @@ def clock_case() -> Case:
     workload = Workload(disk)
     workload.open()
     workload.save_clock(1_234_567_890_123_456)
-    workload.save(HardState(1, 1), run(1, 1, b"last"))
+    workload.save(HardState(1, 1), stretch(1, 1, b"last"))
     return _case("clock", workload, disk, lambda name: name == "clock")
 
 

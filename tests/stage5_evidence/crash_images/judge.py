@@ -20,7 +20,7 @@ import attrs
 from raftnode.storage.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.storage import Recovered, Storage, StorageError
 from statemachine.interface.events import HardState
-from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, State, open_storage, run, state_of
+from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, State, open_storage, state_of, stretch
 from tests.stage5_evidence.crash_images.images import Disk, digest
 from tests.stage5_evidence.crash_images.recorder import Image, Operation, Promise, Recorder, disk_of
 
@@ -124,7 +124,7 @@ class Judge:
         term = state[0].current_term + 1
         index = recovered.last_index + 1
         try:
-            storage.save(HardState(term, 1), [run(index, term, b"after")])
+            storage.save(HardState(term, 1), [stretch(index, term, b"after")])
         except (StorageError, ValueError) as error:
             raise Wrong(f"{origin}\nfound    {_shown(state)}\nand can't continue: {error!r}") from error
         disk.power_cut(Random(0), Survival.NOTHING)

@@ -9,7 +9,7 @@ from random import Random
 from raftnode.storage.simulated_disk import Survival
 from raftnode.storage.storage import DiskFull
 from statemachine.interface.events import HardState
-from tests.stage3_raftnode.storage.storage_tools import run
+from tests.stage3_raftnode.storage.storage_tools import stretch
 from tests.stage5_evidence.crash_images.life import SEGMENT_BYTES, Life
 from tests.stage5_evidence.crash_images.recorder import Kind
 
@@ -71,11 +71,11 @@ class RandomLife:
             self._term += 1
         entries = [rng.randbytes(rng.choice(_SIZES_BYTES)) for _ in range(rng.choice((1, 1, 1, 2, 5)))]
         hard_state = HardState(self._term, rng.choice((None, 1, 5))) if rng.random() < 0.3 else None
-        runs = [run(first_index, self._term, *entries)]
+        stretches = [stretch(first_index, self._term, *entries)]
         if rng.random() < 0.2:
             self._term += 1
-            runs.append(run(first_index + rng.randrange(len(entries) + 1), self._term, b"second run"))
-        self._life.save(hard_state, *runs)
+            stretches.append(stretch(first_index + rng.randrange(len(entries) + 1), self._term, b"second run"))
+        self._life.save(hard_state, *stretches)
 
     def _vote(self) -> None:
         self._term += 1

@@ -10,7 +10,7 @@ from random import Random
 
 from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.events import HardState
-from tests.stage3_raftnode.storage.storage_tools import run
+from tests.stage3_raftnode.storage.storage_tools import stretch
 from tests.stage5_evidence.crash_images.life import SEGMENT_BYTES, Life
 from tests.stage5_evidence.crash_images.recorder import Kind
 
@@ -30,26 +30,26 @@ def first_start(life: Life) -> None:
 def append(life: Life) -> None:
     """Small saves: one entry, several, empty ones, several runs."""
     life.open()
-    life.save(None, run(1, 1, b"a"))
-    life.save(None, run(2, 1, b"", b"", b"b" * 7))
-    life.save(HardState(2, 1), run(5, 2, b"c" * 90))
-    life.save(None, run(6, 2, b"d"), run(7, 3, b"e" * 40, b"f"), run(9, 4, b"g" * 8))
+    life.save(None, stretch(1, 1, b"a"))
+    life.save(None, stretch(2, 1, b"", b"", b"b" * 7))
+    life.save(HardState(2, 1), stretch(5, 2, b"c" * 90))
+    life.save(None, stretch(6, 2, b"d"), stretch(7, 3, b"e" * 40, b"f"), stretch(9, 4, b"g" * 8))
     life.save_clock(1_000_000)
     for index in range(10, 20):
-        life.save(None, run(index, 4, b"%d" % index * 20))
+        life.save(None, stretch(index, 4, b"%d" % index * 20))
     life.save_clock(2_000_000)
-    life.save(None, run(20, 4, b"z"))
+    life.save(None, stretch(20, 4, b"z"))
 
 
 def append_big(life: Life) -> None:
     """Frames that extend over many sectors and blocks, one of them written from several buffers."""
     rng = Random("big")
     life.open()
-    life.save(None, run(1, 1, rng.randbytes(3_000)))
-    life.save(None, run(2, 1, rng.randbytes(9_000), b"small", rng.randbytes(700)))
-    life.save(HardState(2, 2), run(5, 2, rng.randbytes(20_000)))
-    life.save(None, run(6, 2, *(rng.randbytes(70_000) for _ in range(4))))
-    life.save(None, run(10, 2, b"end"))
+    life.save(None, stretch(1, 1, rng.randbytes(3_000)))
+    life.save(None, stretch(2, 1, rng.randbytes(9_000), b"small", rng.randbytes(700)))
+    life.save(HardState(2, 2), stretch(5, 2, rng.randbytes(20_000)))
+    life.save(None, stretch(6, 2, *(rng.randbytes(70_000) for _ in range(4))))
+    life.save(None, stretch(10, 2, b"end"))
 
 
 def hard_state(life: Life) -> None:
@@ -59,31 +59,31 @@ def hard_state(life: Life) -> None:
         life.save(HardState(term, None))
         life.save(HardState(term, term % 5 + 1))
         if term % 2:
-            life.save(HardState(term, 2), run(term // 2 + 1, term, b"entry"))
+            life.save(HardState(term, 2), stretch(term // 2 + 1, term, b"entry"))
     life.prepare_next()
-    life.save(None, run(5, 7, b"x" * SEGMENT_BYTES))
+    life.save(None, stretch(5, 7, b"x" * SEGMENT_BYTES))
     life.save(HardState(9, 1))
 
 
 def truncation(life: Life) -> None:
     """Conflicting entries: at the end, across segments, from the first entry on, and twice in one save."""
     life.open()
-    life.save(HardState(1, 1), run(1, 1, *(b"%d" % index * 90 for index in range(1, 9))))
-    life.save(HardState(2, 2), run(7, 2, b"seven", b"eight", b"nine"))
+    life.save(HardState(1, 1), stretch(1, 1, *(b"%d" % index * 90 for index in range(1, 9))))
+    life.save(HardState(2, 2), stretch(7, 2, b"seven", b"eight", b"nine"))
     life.prepare_next()
-    life.save(None, run(10, 2, b"ten" * 900))
-    life.save(None, run(5, 3, b"five" * 200))
-    life.save(None, run(4, 4, b"4", b"5"), run(5, 5, b"five again"), run(6, 5, b"6"))
+    life.save(None, stretch(10, 2, b"ten" * 900))
+    life.save(None, stretch(5, 3, b"five" * 200))
+    life.save(None, stretch(4, 4, b"4", b"5"), stretch(5, 5, b"five again"), stretch(6, 5, b"6"))
     life.prepare_next()
-    life.save(HardState(6, None), run(1, 6, b"all new" * 300))
-    life.save(None, run(1, 7, b"and again", b"2"))
+    life.save(HardState(6, None), stretch(1, 6, b"all new" * 300))
+    life.save(None, stretch(1, 7, b"and again", b"2"))
 
 
 def rotation(life: Life) -> None:
     """Several segments, each prepared before it is needed."""
     life.open()
     for index in range(1, 12):
-        life.save(HardState(index, 1) if index % 3 == 0 else None, run(index, index, b"%d" % index * 700))
+        life.save(HardState(index, 1) if index % 3 == 0 else None, stretch(index, index, b"%d" % index * 700))
         if life.storage.needs_next:
             life.prepare_next()
 
@@ -92,32 +92,32 @@ def growing(life: Life) -> None:
     """Segments that grow because the next one isn't prepared."""
     life.open()
     for index in range(1, 7):
-        life.save(None, run(index, 1, bytes([index]) * 1_500))
+        life.save(None, stretch(index, 1, bytes([index]) * 1_500))
     life.prepare_next()
-    life.save(None, run(7, 1, b"next" * 300))
+    life.save(None, stretch(7, 1, b"next" * 300))
     for index in range(8, 12):
-        life.save(None, run(index, 2, bytes([index]) * 1_500))
+        life.save(None, stretch(index, 2, bytes([index]) * 1_500))
 
 
 def prepare_between(life: Life) -> None:
     """Saves while another thread prepares a segment, makes a snapshot or compacts the log."""
     life.open()
     recorder = life.recorder
-    life.save(None, run(1, 1, b"a" * 2_500))
-    recorder.interrupt(Kind.WRITE, "log-next", lambda: life.save(None, run(2, 1, b"meanwhile" * 30)))
-    recorder.interrupt(Kind.WRITE, "log-next", lambda: life.save(None, run(3, 1, b"meanwhile" * 40)))
+    life.save(None, stretch(1, 1, b"a" * 2_500))
+    recorder.interrupt(Kind.WRITE, "log-next", lambda: life.save(None, stretch(2, 1, b"meanwhile" * 30)))
+    recorder.interrupt(Kind.WRITE, "log-next", lambda: life.save(None, stretch(3, 1, b"meanwhile" * 40)))
     life.prepare_next()
-    life.save(None, run(4, 2, b"b" * 1_500))
-    recorder.interrupt(Kind.CREATE, "snapshot", lambda: life.save(None, run(5, 2, b"c" * 50)))
-    recorder.interrupt(Kind.WRITE, "snapshot", lambda: life.save(HardState(3, 3), run(6, 3, b"d" * 50)))
-    recorder.interrupt(Kind.RENAME, "snapshot", lambda: life.save(None, run(7, 3, b"e" * 50)))
+    life.save(None, stretch(4, 2, b"b" * 1_500))
+    recorder.interrupt(Kind.CREATE, "snapshot", lambda: life.save(None, stretch(5, 2, b"c" * 50)))
+    recorder.interrupt(Kind.WRITE, "snapshot", lambda: life.save(HardState(3, 3), stretch(6, 3, b"d" * 50)))
+    recorder.interrupt(Kind.RENAME, "snapshot", lambda: life.save(None, stretch(7, 3, b"e" * 50)))
     life.take_snapshot(4, 2, b"state" * 100, b"more")
-    recorder.interrupt(Kind.CREATE, "log-next", lambda: life.save(HardState(4, None), run(6, 4, b"f" * 3_000)))
+    recorder.interrupt(Kind.CREATE, "log-next", lambda: life.save(HardState(4, None), stretch(6, 4, b"f" * 3_000)))
     life.prepare_next()
     # Starting a segment flushes the directory, and thereby also the snapshot's new name.
-    recorder.interrupt(Kind.RENAME, "snapshot", lambda: life.save(None, run(7, 4, b"g" * 900)))
+    recorder.interrupt(Kind.RENAME, "snapshot", lambda: life.save(None, stretch(7, 4, b"g" * 900)))
     life.take_snapshot(6, 4)
-    recorder.interrupt(Kind.RENAME, ".seg", lambda: life.save(None, run(8, 4, b"h")))
+    recorder.interrupt(Kind.RENAME, ".seg", lambda: life.save(None, stretch(8, 4, b"h")))
     life.compact(7)
     assert recorder.all_interrupted
 
@@ -127,20 +127,20 @@ def worker_between(life: Life) -> None:
     life.open()
     recorder = life.recorder
     recorder.interrupt(Kind.WRITE, ".seg", life.prepare_next)
-    life.save(HardState(1, 1), run(1, 1, b"a" * 2_500))
+    life.save(HardState(1, 1), stretch(1, 1, b"a" * 2_500))
     recorder.interrupt(Kind.WRITE, "log-next", lambda: life.take_snapshot(1, 1, b"state" * 100))
-    life.save(None, run(2, 1, b"b" * 1_900))
+    life.save(None, stretch(2, 1, b"b" * 1_900))
     life.prepare_next()
     recorder.interrupt(Kind.RENAME, "log-next", lambda: life.take_snapshot(2, 1, b"state" * 200))
-    life.save(HardState(2, 2), run(3, 2, b"c" * 2_500))
+    life.save(HardState(2, 2), stretch(3, 2, b"c" * 2_500))
     life.prepare_next()
     recorder.interrupt(Kind.WRITE, "log-next", lambda: life.compact(3))
-    life.save(None, run(3, 3, b"d" * 2_500))
+    life.save(None, stretch(3, 3, b"d" * 2_500))
     life.prepare_next()
     recorder.interrupt(Kind.FLUSH_DIRECTORY, "", lambda: life.take_snapshot(3, 3, b"state" * 300))
-    life.save(None, run(4, 3, b"e" * 2_500))
+    life.save(None, stretch(4, 3, b"e" * 2_500))
     recorder.interrupt(Kind.WRITE, ".seg", lambda: life.compact(4))
-    life.save(None, run(5, 3, b"f"))
+    life.save(None, stretch(5, 3, b"f"))
     assert recorder.all_interrupted
 
 
@@ -149,7 +149,7 @@ def _fill(life: Life, first_index: int, last_index: int, term: int) -> None:
     for index in range(first_index, last_index + 1):
         if life.storage.needs_next:
             life.prepare_next()
-        life.save(None, run(index, term, b"%d" % index * 600))
+        life.save(None, stretch(index, term, b"%d" % index * 600))
 
 
 def compaction(life: Life) -> None:
@@ -160,14 +160,14 @@ def compaction(life: Life) -> None:
     life.take_snapshot(9, 1)
     life.compact(4)
     life.compact(10)
-    life.save(HardState(2, 1), run(11, 2, b"conflict"))
+    life.save(HardState(2, 1), stretch(11, 2, b"conflict"))
     _fill(life, 12, 18, 2)
-    life.save(HardState(3, None), run(13, 3, b"conflict"))
+    life.save(HardState(3, None), stretch(13, 3, b"conflict"))
     life.take_snapshot(13, 3)
     life.compact(14)
     life.close()
     life.open()
-    life.save(None, run(14, 3, b"on"))
+    life.save(None, stretch(14, 3, b"on"))
 
 
 def reused(life: Life) -> None:
@@ -177,22 +177,22 @@ def reused(life: Life) -> None:
     life.take_snapshot(9, 1)
     life.compact(10)
     _fill(life, 13, 17, 2)
-    life.save(HardState(3, 2), run(17, 3, b"in the place of one"))
+    life.save(HardState(3, 2), stretch(17, 3, b"in the place of one"))
     life.take_snapshot(15, 2)
     life.compact(16)
     _fill(life, 18, 20, 3)
-    life.cut_in(2, 1, lambda: life.save(None, run(21, 3, b"torn over something" * 60)))
+    life.cut_in(2, 1, lambda: life.save(None, stretch(21, 3, b"torn over something" * 60)))
     life.open()
-    life.save(None, run(life.model.state()[2][-1][0], 4, b"on"))
+    life.save(None, stretch(life.model.state()[2][-1][0], 4, b"on"))
 
 
 def snapshot(life: Life) -> None:
     """Several snapshots: with many chunks, at the same entry again, and an aborted one."""
     life.open()
-    life.save(HardState(1, 1), run(1, 1, *(b"%d" % index for index in range(1, 11))))
+    life.save(HardState(1, 1), stretch(1, 1, *(b"%d" % index for index in range(1, 11))))
     life.take_snapshot(2, 1)
     life.take_snapshot(5, 1, *(bytes([number]) * 700 for number in range(7)), b"")
-    life.save(None, run(11, 1, b"eleven"))
+    life.save(None, stretch(11, 1, b"eleven"))
     life.take_snapshot(7, 1)
     writer = life.storage.snapshots.create(9, 1)
     writer.append(b"never finished" * 200)
@@ -200,25 +200,25 @@ def snapshot(life: Life) -> None:
     life.take_snapshot(7, 1)
     life.take_snapshot(11, 1, b"")
     life.compact(12)
-    life.save(HardState(2, None), run(12, 2, b"twelve"))
+    life.save(HardState(2, None), stretch(12, 2, b"twelve"))
 
 
 def install(life: Life) -> None:
     """Snapshots from the leader: after the log's end, in conflict with it, within it, and with overlapping pieces."""
     life.open()
-    life.save(HardState(1, 1), run(1, 1, b"a" * 1_800, b"b" * 900, b"c"))
+    life.save(HardState(1, 1), stretch(1, 1, b"a" * 1_800, b"b" * 900, b"c"))
     life.prepare_next()
-    life.save(None, run(4, 1, b"d" * 1_800))
+    life.save(None, stretch(4, 1, b"d" * 1_800))
     life.receive_snapshot(20, 3)
     life.reset_to(20, 3)
-    life.save(HardState(3, 3), run(21, 3, b"e", b"f", b"g", b"h"))
+    life.save(HardState(3, 3), stretch(21, 3, b"e", b"f", b"g", b"h"))
     life.receive_snapshot(22, 3, b"within" * 300)
-    life.save(None, run(25, 3, b"i"))
+    life.save(None, stretch(25, 3, b"i"))
     life.receive_snapshot(24, 5, b"in conflict" * 300, piece_bytes=1_000)
     life.reset_to(24, 5)
-    life.save(HardState(5, None), run(25, 5, b"j" * 1_800))
+    life.save(HardState(5, None), stretch(25, 5, b"j" * 1_800))
     life.prepare_next()
-    life.save(None, run(26, 5, b"k" * 1_800))
+    life.save(None, stretch(26, 5, b"k" * 1_800))
     receiver = life.storage.snapshots.receive(30, 5)
     receiver.write(0, b"0123456789" * 20)
     receiver.write(50, b"5678901234" * 30)
@@ -227,21 +227,21 @@ def install(life: Life) -> None:
     life.save_clock(7)
     life.reset_to(30, 5)
     life.compact(31)
-    life.save(None, run(31, 5, b"l"))
+    life.save(None, stretch(31, 5, b"l"))
 
 
 def close(life: Life) -> None:
     """Clean stops, with and without a prepared segment."""
     life.open()
-    life.save(HardState(1, 1), run(1, 1, b"a" * 600))
+    life.save(HardState(1, 1), stretch(1, 1, b"a" * 600))
     life.close()
     assert life.open().torn is None
-    life.save(None, run(2, 1, b"b" * 600))
+    life.save(None, stretch(2, 1, b"b" * 600))
     life.prepare_next()
     life.close()
     assert life.open().torn is None
     life.prepare_next()
-    life.save(None, run(3, 1, b"c" * 1_500))
+    life.save(None, stretch(3, 1, b"c" * 1_500))
     life.prepare_next()
     life.save_clock(3)
     life.close()
@@ -258,9 +258,9 @@ def reopened(life: Life) -> None:
         term = seed + 1
 
         def step(index: int = next_index, term: int = term) -> None:
-            life.save(HardState(term, None), run(index, term, b"%d" % term * 50, b"x"))
+            life.save(HardState(term, None), stretch(index, term, b"%d" % term * 50, b"x"))
             life.prepare_next()
-            life.save(None, run(index + 2, term, b"%d" % term * 1_700))
+            life.save(None, stretch(index + 2, term, b"%d" % term * 1_700))
 
         life.cut_in(seed % 7 + 1, seed, step)
         life.cut_in(seed % 5 + 3, seed + 100, life.open)
@@ -275,8 +275,8 @@ def killed(life: Life) -> None:
         index = 2 * seed + 1
 
         def step(index: int = index, term: int = term) -> None:
-            life.save(HardState(term, 1), run(index, term, b"%d" % term * 400))
-            life.save(None, run(index + 1, term, b"%d" % term * 900))
+            life.save(HardState(term, 1), stretch(index, term, b"%d" % term * 400))
+            life.save(None, stretch(index + 1, term, b"%d" % term * 900))
             life.prepare_next()
 
         life.kill_in(seed % 4 + 1, step)
@@ -284,7 +284,7 @@ def killed(life: Life) -> None:
             life.kill_in(8, life.open)
         recovered = life.open()
         if recovered.last_index < index + 1:
-            life.save(None, run(recovered.last_index + 1, term, *[b"made up"] * (index + 1 - recovered.last_index)))
+            life.save(None, stretch(recovered.last_index + 1, term, *[b"made up"] * (index + 1 - recovered.last_index)))
         if seed % 3 == 1:
             life.cut_in(1, seed, life.close, Survival.NOTHING)
             life.open()
@@ -293,40 +293,40 @@ def killed(life: Life) -> None:
 def disk_full(life: Life) -> None:
     """A disk that is full during saves, while preparing a segment and during snapshots, and then has room again."""
     life.open()
-    life.save(HardState(1, 1), run(1, 1, b"a" * 3_000))
+    life.save(HardState(1, 1), stretch(1, 1, b"a" * 3_000))
     life.disk.space_bytes = life.disk.used_bytes() + 700
-    life.refused(lambda: life.save(HardState(2, 2), run(2, 2, b"b" * 3_000)))
-    life.save(None, run(2, 1, b"c" * 200))
-    life.refused(lambda: life.save(HardState(2, 2), run(3, 2, b"d" * 2_000, b"e")))
-    life.refused(lambda: life.save(None, run(2, 3, b"f" * 5_000)))
+    life.refused(lambda: life.save(HardState(2, 2), stretch(2, 2, b"b" * 3_000)))
+    life.save(None, stretch(2, 1, b"c" * 200))
+    life.refused(lambda: life.save(HardState(2, 2), stretch(3, 2, b"d" * 2_000, b"e")))
+    life.refused(lambda: life.save(None, stretch(2, 3, b"f" * 5_000)))
     life.prepare_next()
     assert life.storage.disk_full
     life.refused(lambda: life.take_snapshot(1, 1, b"g" * 1_000, b"h" * 1_000))
     life.refused(lambda: life.receive_snapshot(9, 1))
     life.close()
     life.open()
-    life.refused(lambda: life.save(None, run(3, 2, b"i" * 8_000)))
+    life.refused(lambda: life.save(None, stretch(3, 2, b"i" * 8_000)))
     life.disk.space_bytes += SEGMENT_BYTES + 3_000
     life.prepare_next()
-    life.refused(lambda: life.save(None, run(3, 2, b"j" * 9_000)))
-    life.save(HardState(3, 3), run(3, 3, b"k" * 900))
+    life.refused(lambda: life.save(None, stretch(3, 2, b"j" * 9_000)))
+    life.save(HardState(3, 3), stretch(3, 3, b"k" * 900))
     life.disk.space_bytes = None
     life.take_snapshot(2, 1)
-    life.save(None, run(4, 3, b"l" * 9_000))
+    life.save(None, stretch(4, 3, b"l" * 9_000))
 
 
 def short_writes(life: Life) -> None:
     """Writes that take several calls, each of which flushes its part."""
     life.open()
     life.recorder.write_bytes_max = 300
-    life.save(HardState(1, 1), run(1, 1, b"a" * 1_000))
-    life.save(None, run(2, 1, b"b" * 700, b"c" * 10))
+    life.save(HardState(1, 1), stretch(1, 1, b"a" * 1_000))
+    life.save(None, stretch(2, 1, b"b" * 700, b"c" * 10))
     life.prepare_next()
-    life.save(HardState(2, None), run(3, 2, b"d" * 2_500))
+    life.save(HardState(2, None), stretch(3, 2, b"d" * 2_500))
     life.take_snapshot(2, 1, b"e" * 800)
-    life.cut_in(3, 1, lambda: life.save(None, run(4, 2, b"f" * 900)))
+    life.cut_in(3, 1, lambda: life.save(None, stretch(4, 2, b"f" * 900)))
     life.open()
-    life.save(None, run(life.model.state()[2][-1][0], 3, b"g" * 400))
+    life.save(None, stretch(life.model.state()[2][-1][0], 3, b"g" * 400))
 
 
 SCENARIOS: dict[str, Callable[[Life], None]] = {

@@ -56,7 +56,7 @@ from raftnode.storage.snapshot_format import CHUNK_HEAD, FOOTER_BYTES, FOOTER_MA
 from raftnode.storage.snapshots import FoundSnapshots, SnapshotStore
 from raftnode.storage.storage import LogCorrupt, Recovered, SnapshotCorrupt, Storage, StorageIdentity, WrongDirectory
 from raftnode.versions import ReleaseTooOld
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from tests.stage1_fileserver.store.store_commands import (
     by,
     cas,
@@ -110,7 +110,7 @@ def run_log(data: bytes) -> Hashable:
         assert files_of(disk) == files
         raise
     entries = _entries_of(recovered)
-    more = EntriesRun(recovered.last_index + 1, 9, (b"more",))
+    more = Stretch(recovered.last_index + 1, 9, (b"more",))
     opened.save(HardState(9, 2), (more,))
     entries.append((more.first_index, 9, b"more"))
     _check_read_back(opened, entries)
@@ -137,9 +137,9 @@ def _check_read_back(storage: Storage, entries: list[tuple[int, int, bytes]]) ->
 def _entries_of(recovered: Recovered) -> list[tuple[int, int, bytes]]:
     """Return the index, term and content of each entry, after checking that no index is missing."""
     found = [
-        (run.first_index + position, run.term, entry)
-        for run in recovered.runs
-        for position, entry in enumerate(run.entries)
+        (stretch.first_index + position, stretch.term, entry)
+        for stretch in recovered.stretches
+        for position, entry in enumerate(stretch.entries)
     ]
     assert [index for index, _, _ in found] == list(range(recovered.first_index, recovered.first_index + len(found)))
     assert recovered.first_index == (1 if recovered.snapshot is None else recovered.snapshot.index + 1)
@@ -157,13 +157,13 @@ def log_examples() -> list[bytes]:
 
     opened, _ = Storage.open(DIRECTORY, IDENTITY, disk)
     note()
-    opened.save(HardState(1, 3), (EntriesRun(1, 1, (b"", b"one")),))
+    opened.save(HardState(1, 3), (Stretch(1, 1, (b"", b"one")),))
     note()
     for index in range(3, 24):
-        opened.save(None, (EntriesRun(index, 1 + index // 8, (b"entry %d" % index,)),))
+        opened.save(None, (Stretch(index, 1 + index // 8, (b"entry %d" % index,)),))
         if opened.needs_next:
             opened.prepare_next()
-    opened.save(HardState(5, None), (EntriesRun(20, 5, (b"instead", b"of others")),))
+    opened.save(HardState(5, None), (Stretch(20, 5, (b"instead", b"of others")),))
     note()
     writer = opened.snapshots.create(10, 2)
     writer.append(b"state")
@@ -177,7 +177,7 @@ def log_examples() -> list[bytes]:
     receiver.finish()
     note()
     opened.reset_to(40, 5)
-    opened.save(None, (EntriesRun(41, 5, (b"behind",)), EntriesRun(42, 6, (b"and", b"more"))))
+    opened.save(None, (Stretch(41, 5, (b"behind",)), Stretch(42, 6, (b"and", b"more"))))
     opened.close()
     note()
     torn = dict(split_files(found[1]))
@@ -291,23 +291,23 @@ def run_hard_state(data: bytes) -> Hashable:
         return header.belongs_to(IDENTITY), header.hard_state.voted_for is None
     if not is_valid(content, 0, 0):
         return "not whole"
-    hard_state, reset, runs = decode_body(content, 0)
-    if not all(run.entries for run in runs):
-        return "a run without entries"
-    _, buffers = encode_frame(encode_body(hard_state, runs, reset), 0, 0, 1)
-    assert decode_body(b"".join(buffers), 0) == (hard_state, reset, runs)
-    return hard_state is None, reset is None, len(runs)
+    hard_state, reset, stretches = decode_body(content, 0)
+    if not all(stretch.entries for stretch in stretches):
+        return "a stretch without entries"
+    _, buffers = encode_frame(encode_body(hard_state, stretches, reset), 0, 0, 1)
+    assert decode_body(b"".join(buffers), 0) == (hard_state, reset, stretches)
+    return hard_state is None, reset is None, len(stretches)
 
 
 def hard_state_examples() -> list[bytes]:
     header = SegmentHeader(IDENTITY.cluster_hash, 3, 7, 123, 456, 9, 100, HardState(5, 2), 4096)
     nobody = SegmentHeader(IDENTITY.cluster_hash, 3, 1, 0, 0, 1, 1, HardState(0, None), 0)
-    runs = [EntriesRun(1, 4, (b"one", b"two")), EntriesRun(3, 5, (b"three",))]
+    stretches = [Stretch(1, 4, (b"one", b"two")), Stretch(3, 5, (b"three",))]
     bodies = (
         encode_body(HardState(5, 2), ()),
-        encode_body(HardState(5, None), runs),
-        encode_body(None, runs[1:]),
-        encode_body(HardState(6, 1), runs, (40, 5)),
+        encode_body(HardState(5, None), stretches),
+        encode_body(None, stretches[1:]),
+        encode_body(HardState(6, 1), stretches, (40, 5)),
     )
     frames = [b"".join(encode_frame(body, 0, 99, 12)[1]) for body in bodies]
     return [b"\0" + header.encode(), b"\0" + nobody.encode(), *(b"\1" + frame for frame in frames)]

@@ -32,8 +32,8 @@ class LeaderCountsUnsavedEntries(BuggyServer):
 
     def drained(self, ready: Ready) -> Ready:
         """Report a save before it has begun."""
-        if ready.runs:
-            last = ready.runs[-1]
+        if ready.stretches:
+            last = ready.stretches[-1]
             self.node.raft.step(Persisted(last.term, last.last_index, ready.hard_state), self.clock.now_us())
         return ready
 

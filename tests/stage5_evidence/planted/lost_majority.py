@@ -15,7 +15,7 @@ from fileserver.store.store import Store
 from fileserver.store.tables import imports
 from raftnode.sessions.replica import Replica
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
-from statemachine.interface.events import EntriesRun
+from statemachine.interface.events import Stretch
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 CONDITIONS = "faults=recovery servers=5 think-us=100000"
@@ -53,9 +53,9 @@ class EndOfLogLostInRecovery(BuggyServer):
         """Read all but the entries of the last term."""
 
         def without_end(
-            snapshots: SnapshotStore, snapshot: SnapshotMeta | None, runs: Sequence[EntriesRun], on_sealed: Callable
+            snapshots: SnapshotStore, snapshot: SnapshotMeta | None, stretches: Sequence[Stretch], on_sealed: Callable
         ) -> tuple[Store, Replica]:
-            return replay(snapshots, snapshot, runs[:-1], on_sealed)
+            return replay(snapshots, snapshot, stretches[:-1], on_sealed)
 
         with patch.object(new_cluster, "replay", without_end):
             return super().make_new_cluster()

@@ -150,5 +150,5 @@ class StepTimer:
         while self._raft.has_output:
             ready = self._raft.ready()
             if ready.must_save:
-                term, index = (ready.runs[-1].term, ready.runs[-1].last_index) if ready.runs else (0, 0)
+                term, index = (ready.stretches[-1].term, ready.stretches[-1].last_index) if ready.stretches else (0, 0)
                 self._raft.step(Persisted(term, index, ready.hard_state), 0)

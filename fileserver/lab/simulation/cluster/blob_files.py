@@ -28,7 +28,7 @@ from raftnode.sessions.entries import HEADER_BYTES, needs_attachments
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.simulated_disk import Call
 from raftnode.storage.storage import Storage
-from statemachine.interface.events import EntriesRun
+from statemachine.interface.events import Stretch
 
 
 class Owner(Protocol):
@@ -146,11 +146,11 @@ class BlobFiles:
             if blob_id not in self.excused and not self.is_intact(blob_id, after_power_cut=True):
                 raise Violation(f"server {server.server_id} has a snapshot without a durable file for {blob_id}")
 
-    def check_entries(self, runs: Sequence[EntriesRun]) -> None:
+    def check_entries(self, stretches: Sequence[Stretch]) -> None:
         """Check that a power cut would leave the blobs of entries that are in the log, or about to be saved."""
         server, raft = self._server, self._server.node.raft
-        for run in runs:
-            for index, entry in enumerate(run.entries, run.first_index):
+        for stretch in stretches:
+            for index, entry in enumerate(stretch.entries, stretch.first_index):
                 for blob_id in filter(self._lacks, blobs_in(entry[HEADER_BYTES:]) if needs_attachments(entry) else ()):
                     if not (self.has_been_full and server.server_id in raft.configuration.voters):
                         raise Violation(f"server {server.server_id} saves entry {index} before {blob_id}")

@@ -73,7 +73,7 @@ from raftnode.storage.storage import (
     StorageIdentity,
 )
 from raftnode.versions import FIRST_VERSION, ClusterVersion
-from statemachine.interface.events import EntriesRun
+from statemachine.interface.events import Stretch
 
 DIRECTORY = Path("/data")
 REPLY_LATENCY_US = 200
@@ -148,11 +148,11 @@ class WatchedNode(Node):
     def __init__(self, cluster: Cluster, *arguments: Any, **named_arguments: Any) -> None:
         """Take the arguments of a node, too."""
         self._cluster = cluster
-        self.check_saving: Callable[[Sequence[EntriesRun]], None] = lambda _runs: None
+        self.check_saving: Callable[[Sequence[Stretch]], None] = lambda _runs: None
         super().__init__(*arguments, **named_arguments)
 
     def _carry_out(self) -> None:
-        self.check_saving(self.raft.output.runs)
+        self.check_saving(self.raft.output.stretches)
         super()._carry_out()
 
     def _apply(self) -> bool:
@@ -615,7 +615,7 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
-        self.blob_files.check_entries(recovered.runs)
+        self.blob_files.check_entries(recovered.stretches)
         self.node.check_saving = self.blob_files.check_entries
         self.blobs = WatchedBlobs(self, self._log)
         self.backend = ClusterBackend(
@@ -697,8 +697,8 @@ class SimulatedServer:
         assert not self.up, "it runs"
         storage, recovered = self._open_storage()
         storage.close()
-        if recovered.runs:
-            return self.cluster.log_until(recovered.last_index, recovered.runs[-1].term)
+        if recovered.stretches:
+            return self.cluster.log_until(recovered.last_index, recovered.stretches[-1].term)
         if recovered.snapshot is not None:
             return self.cluster.log_until(recovered.snapshot.index, recovered.snapshot.term)
         return self.cluster.earlier_log

@@ -18,7 +18,7 @@ from raftnode.sessions.entries import encode_batch as encode_entry
 from raftnode.sessions.entries import encode_open_session
 from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.storage import Storage, StorageIdentity
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 
 IDENTITY = StorageIdentity("demo", 3)
@@ -32,7 +32,7 @@ def disk_with_data(directory: Path, seed: int) -> SimulatedDisk:
     storage, _ = Storage.open(directory, IDENTITY, disk)
     batch = encode_batch([Proposal((Write(b"file", b"content"),))], cluster_version=1)
     entries = b"", encode_open_session(0, 3, OLD_ID, 0), encode_entry(0, 2, 1, 0, batch)
-    storage.save(HardState(1, 2), [EntriesRun(1, 1, entries)])
+    storage.save(HardState(1, 2), [Stretch(1, 1, entries)])
     storage.close()
     return disk
 
@@ -40,7 +40,7 @@ def disk_with_data(directory: Path, seed: int) -> SimulatedDisk:
 def found(disk: SimulatedDisk, directory: Path) -> tuple[int, bool]:
     """Return the last version that a server starts with, and whether it belongs to a new cluster."""
     storage, recovered = Storage.open(directory, IDENTITY, disk)
-    store, replica = replay(storage.snapshots, recovered.snapshot, recovered.runs)
+    store, replica = replay(storage.snapshots, recovered.snapshot, recovered.stretches)
     storage.close()
     record = store.lookup(b"file")
     assert record is not None

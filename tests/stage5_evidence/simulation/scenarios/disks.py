@@ -6,7 +6,7 @@ from itertools import groupby
 
 from raftnode.sessions.entries import encode_tick
 from raftnode.storage.storage import Storage, StorageIdentity
-from statemachine.interface.events import EntriesRun, HardState
+from statemachine.interface.events import HardState, Stretch
 from tests.stage5_evidence.simulation.scenarios.cluster import Cluster
 
 
@@ -19,11 +19,11 @@ def lay_log(cluster: Cluster, server: int, terms: tuple[int, ...], current_term:
     identity = StorageIdentity(cluster.simulation.environment.config.cluster, server)
     storage, _ = Storage.open(simulated.directory, identity, simulated.disk, [])
     entries = [(term, encode_tick(term * 100 + index)) for index, term in enumerate(terms, 1)]
-    runs = []
+    stretches = []
     first_index = 1
     for term, group in groupby(entries, key=lambda entry: entry[0]):
-        run = EntriesRun(first_index, term, tuple(entry for _, entry in group))
-        runs.append(run)
-        first_index = run.last_index + 1
-    storage.save(HardState(current_term, None), runs)
+        stretch = Stretch(first_index, term, tuple(entry for _, entry in group))
+        stretches.append(stretch)
+        first_index = stretch.last_index + 1
+    storage.save(HardState(current_term, None), stretches)
     storage.close()

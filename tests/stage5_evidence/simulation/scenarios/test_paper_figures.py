@@ -25,7 +25,7 @@ FIGURE_7_LOGS = {
     E: (1, 1, 1, 4, 4, 4, 4),
     F: (1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3),
 }
-FIGURE_7_RUNS = [(1, 1), (4, 4), (6, 5), (8, 6), (11, 8)]
+FIGURE_7_STRETCHES = [(1, 1), (4, 4), (6, 5), (8, 6), (11, 8)]
 """The leader's log once it leads: where each term begins."""
 MAY_VOTE = {A, B, E, F}
 """Those whose logs aren't more up-to-date than the leader's: (c)'s is longer, (d)'s last term is later."""
@@ -52,7 +52,7 @@ def test_figure_7_the_leader_is_elected_with_the_votes_that_are_possible(cluster
     assert len(votes) >= 3
     assert votes <= MAY_VOTE
     cluster.wait_until_equal()
-    assert all(cluster.raft(server).log.runs() == FIGURE_7_RUNS for server in cluster.ids)
+    assert all(cluster.raft(server).log.stretches() == FIGURE_7_STRETCHES for server in cluster.ids)
 
 
 @scenario(SEVEN)
@@ -66,7 +66,7 @@ def test_figure_7_without_a_majority_of_possible_votes_nobody_is_elected(cluster
     assert cluster.wait_for_leader() == LEADER
     cluster.mend()
     cluster.wait_until_equal()
-    assert all(cluster.raft(server).log.runs() == FIGURE_7_RUNS for server in cluster.ids)
+    assert all(cluster.raft(server).log.stretches() == FIGURE_7_STRETCHES for server in cluster.ids)
 
 
 def _is_vote(message: PeerMessage) -> bool:
@@ -80,7 +80,7 @@ S1, S2, S3, S4, S5 = range(1, 6)
 
 def terms(cluster: Cluster, server: int) -> list[int]:
     """The terms that a server's log has entries of, in order."""
-    return [term for _, term in cluster.raft(server).log.runs()]
+    return [term for _, term in cluster.raft(server).log.stretches()]
 
 
 def figure_8_until_c(cluster: Cluster) -> None:
