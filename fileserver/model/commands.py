@@ -13,14 +13,7 @@ import attrs
 
 from fileserver.model.contents import Content, size_of
 from fileserver.model.errors import Error
-from fileserver.model.files import (
-    FLAGS_MAX,
-    Attributes,
-    Exptime,
-    File,
-    Name,
-    has_origin,
-)
+from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name, has_origin
 from fileserver.model.users import Author
 from fileserver.model.values import value
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
@@ -835,6 +828,8 @@ class Proposal:
     """Set by the service, so that no protocol can get it wrong."""
     staged: Staged | None = None
     """If set, the commands' own content is empty. The proposal uses up the staging even if it is refused."""
+    keeps_access: bool = False
+    """Whether overwritten files keep their owners and modes (`after_overwrite`). Set by the service."""
 
     @property
     def content_bytes(self) -> int:

@@ -15,6 +15,7 @@ from fileserver.model.files import MTIME_ATTRIBUTE, Attributes
 MODE_ATTRIBUTE: Final = "mode"
 UID_ATTRIBUTE: Final = "uid"
 GID_ATTRIBUTE: Final = "gid"
+ACCESS_ATTRIBUTES: Final = frozenset((MODE_ATTRIBUTE, UID_ATTRIBUTE, GID_ATTRIBUTE))
 TYPE_ATTRIBUTE: Final = "content-type"
 SPECIAL_KINDS: Final = {
     stat.S_IFIFO: "a named pipe",
@@ -58,7 +59,20 @@ def attributes_for(path: bytes, mtime_ns: int, mode: int) -> dict[str, str]:
 
 def owner_in(attributes: Attributes) -> Attributes:
     """Return the attributes with which a mount has given a file its owner and group."""
-    return tuple(pair for pair in attributes if pair[0] in (UID_ATTRIBUTE, GID_ATTRIBUTE))
+    return tuple(pair for pair in attributes if pair[0] in (UID_ATTRIBUTE, GID_ATTRIBUTE) and pair[1].isdecimal())
+
+
+def after_overwrite(name: bytes, old: Attributes, new: Attributes) -> Attributes:
+    """Return the new attributes of a file with its old owner, group and mode, except for those that are set anew.
+
+    A link, pipe or device loses its mode, and so becomes a regular file. The store applies this rule, so any change to
+    the result needs a cluster version.
+    """
+    values, lasting = dict(old), owner_in(old)
+    mode = exact_mode_in(values) or mode_in(values, is_folder=name.endswith(b"/")) or 0
+    if mode & ~0o7777 in (stat.S_IFREG, stat.S_IFDIR):
+        lasting += ((MODE_ATTRIBUTE, values[MODE_ATTRIBUTE]),)
+    return tuple(sorted(dict(lasting + new).items()))
 
 
 def media_type_for(path: bytes) -> str:

@@ -51,6 +51,8 @@ class Introduce:
     """Record the following changes under this name."""
 
     name: bytes
+    keeps_access: bool = False
+    """Switches on `Proposal.keeps_access` until the connection ends."""
 
 
 @value

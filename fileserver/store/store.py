@@ -34,13 +34,15 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.commands import Result
+from fileserver.model.commands import Cas, Proposal, Result, Write
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
-from fileserver.model.files import DATE_US_MAX, File, Name, deadline_after
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, File, Name, attributes_bytes, deadline_after
+from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet, skipped_between
+from fileserver.model.values import replace
 from fileserver.model.versions import (
     BLOBS_SINCE,
     REAL_FILES_SINCE,
@@ -211,6 +213,19 @@ class Store(State):
             self.locks.remove_lease(lease)
 
     # Reads
+
+    def keep_access(self, proposal: Proposal) -> None:
+        """Have a proposal keep the owners and modes of the files that it overwrites.
+
+        During an upgrade the log can't say that, so a final write takes them from the file as this server has it now.
+        """
+        if self.cluster_version >= VERSION_4:
+            proposal.keeps_access = True
+        elif proposal.commands and isinstance(write := proposal.commands[-1], Write | Cas):
+            old = self.table.get(write.name)
+            attributes = after_overwrite(write.name, old.attributes if old else (), write.attributes)
+            if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
+                proposal.commands = *proposal.commands[:-1], replace(write, attributes=attributes)
 
     def lookup(self, name: Name) -> File | None:
         """Return a file, or None if it doesn't exist. Its deadline is later than `clock_us`."""

@@ -38,7 +38,7 @@ class Servers:
         """The given addresses, followed by the learned ones."""
         self._driver: Final = driver
         self._auth: Final = auth
-        self._greeting: Final = greeting
+        self.greeting = greeting
         self._given: Final = self.addresses
         self._members: frozenset[Address] = frozenset()
         self._members_index = 0
@@ -58,7 +58,7 @@ class Servers:
             raise
         try:
             credentials = self._auth(server) if callable(self._auth) else self._auth
-            for request in (*([_sign_in(*credentials)] if credentials else ()), *self._greeting):
+            for request in (*([_sign_in(*credentials)] if credentials else ()), *self.greeting):
                 # Wait for each reply: a request that follows a wrong token would be executed as that of `anyone`.
                 await connection.request(request, until - self._driver.now(), _SIGN_IN_SECONDS)
         except BaseException:

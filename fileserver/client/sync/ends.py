@@ -53,7 +53,7 @@ async def transfers_to_put(
     # A target with escapes was probably copied from the output of ``ls``.
     if path and (meant := path_of(path)) != path and not await _found(client, path) and await _found(client, meant):
         report.warn(f"put takes paths, so {path.decode()} is new, and not the existing '{meant.decode()}'")
-    await client.prefer_leader()
+    await client.prepare_writes()
     return await _transfers(client, ends, report, rules)
 
 

@@ -32,6 +32,9 @@ from fileserver.model.metadata import (
 )
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles
+from fileserver.model.versions import VERSION_4
+from fileserver.protocol.fields import NOBODY
+from fileserver.protocol.requests import Introduce
 
 
 class RemoteFile(NamedTuple):
@@ -59,6 +62,8 @@ class RemoteFile(NamedTuple):
 class Remote(Operations):
     """A client with the listings and watches that transfers need."""
 
+    keeps_access = False
+    """Whether the store keeps the owners of the files that this client overwrites."""
     has_damage = False
     """Whether a server has found damaged content, and hasn't been able to repair it."""
     shown_instant: Instant | None = None
@@ -80,9 +85,12 @@ class Remote(Operations):
         status = await self.status()
         self.has_damage |= bool(status.get("content", {}).get("damaged_files"))
 
-    async def prefer_leader(self) -> None:
-        """Send requests to the leader, so that no other server has to forward their content."""
-        self.session.servers.prefer_leader(await self.status())
+    async def prepare_writes(self) -> None:
+        """Have files keep their owners, and use the leader, so that no other server has to forward the content."""
+        self.session.servers.prefer_leader(status := await self.status())
+        self.keeps_access = status.get("cluster_version", 1) >= VERSION_4
+        if self.keeps_access:
+            self.session.servers.greeting = [Introduce(self.session.name or NOBODY, keeps_access=True)]
         await self.close()
         await self.check_status()
 

@@ -55,6 +55,7 @@ class Conversation(Generic[RequestT]):
         self._notify: Final = notify
         self.account: Final = Account()
         self.address: Final = address
+        self.keeps_access = False
         self.author: Author | None = None
         self.input: Final[Input[RequestT]] = Input(parser, service.stagings.memory)
         self.output: Final = Output(self, service.load, notify)

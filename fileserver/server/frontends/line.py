@@ -221,6 +221,7 @@ class LineConversation(Conversation[Request]):
             case Introduce():
                 if self.author is None or not self.author.credential:
                     self.author = Author(request.name)
+                self.keeps_access |= request.keeps_access
                 self._reply_at_once(OK)
             case ActAs() | ReportSignature() | GetKey() | Locate() | GetBucket(is_for_gateway=True) if (
                 not self.is_relayed
@@ -229,6 +230,7 @@ class LineConversation(Conversation[Request]):
             case ActAs():
                 self._service.access.act_as(self, Author(request.name, request.credential))
                 self._is_counted = request.is_counted
+                self.keeps_access = True  # For HTTP, S3 and the page.
                 self._reply_at_once(OK)
             case ReportSignature():
                 self._service.access.record_wrong_signature(self, request.name, request.address)

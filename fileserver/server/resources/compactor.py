@@ -35,6 +35,7 @@ class _Upload:
     """The `Caller` of one proposal."""
 
     done: Signal
+    keeps_access = False
     author: Author | None = _AUTHOR
     account: Account = attrs.Factory(Account)
     address: str = ""

@@ -33,6 +33,8 @@ class Caller(Recipient, Protocol):
 
     author: Author | None
     """Who makes the requests; None if unknown."""
+    keeps_access: bool
+    """See `Proposal.keeps_access`."""
 
     @property
     def account(self) -> Account:

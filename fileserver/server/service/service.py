@@ -217,6 +217,8 @@ class Service:
         author, size, commands, metadata_bytes, work, is_slow = caller.author, 0, 0, 0, 0, False
         for proposal in proposals:
             proposal.author = author
+            if caller.keeps_access:
+                self.store.keep_access(proposal)
             commands += len(proposal.commands) or 1
             for each in proposal.commands:
                 if (

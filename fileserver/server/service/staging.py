@@ -190,6 +190,8 @@ class Staging:
         self._pieces.queue.end_content()
         commands = tuple(map(without_content, proposal.commands))
         self._proposal = attrs.evolve(proposal, commands=commands, author=self._caller.author)
+        if self._caller.keeps_access:
+            stagings.backend.store.keep_access(self._proposal)
         self._phase, self._since_us = _Phase.DRAINING, stagings.scheduler.now_us()
         if proposal.is_too_new_for(stagings.backend.store.cluster_version):
             self._error = stagings.backend.upgrade_needed(SUPPORTED_VERSION)

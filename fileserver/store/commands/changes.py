@@ -25,11 +25,13 @@ from fileserver.model.contents import PIECE_BYTES, Content, join_all, join_conte
 from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, NOT_FOUND, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
     Attributes,
     Exptime,
     File,
     Name,
     after_edit,
+    attributes_bytes,
     deadline_after,
     identity_of,
     is_edited,
@@ -38,6 +40,7 @@ from fileserver.model.files import (
     without_origin,
 )
 from fileserver.model.keeping.kept import RuleState
+from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
@@ -77,7 +80,16 @@ class Role(Enum):
 class Changes:
     """The uncommitted changes of one proposal. The methods raise `Refused`."""
 
-    def __init__(self, state: State, session: int, rights: Rights, client: bytes, *, is_staging_lost: bool) -> None:
+    def __init__(
+        self,
+        state: State,
+        session: int,
+        rights: Rights,
+        client: bytes,
+        *,
+        is_staging_lost: bool,
+        keeps_access: bool = False,
+    ) -> None:
         self.session = session
         self.rights = rights
         self.client = client
@@ -85,6 +97,7 @@ class Changes:
         self.upload_change: UploadChange | None = None
         self._state = state
         self._is_staging_lost = is_staging_lost
+        self._keeps_access = keeps_access
         self._version = state.version
         self._overlay: dict[Name, File | None] = {}
         self._layouts: dict[int, Layout] = {}  # By uncommitted version.
@@ -154,6 +167,14 @@ class Changes:
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
         self._add(WRITE, name, old, new, layout)
         return new
+
+    def overwriting(self, name: Name, attributes: Attributes) -> Attributes:
+        """Return the attributes that came with new content, and those of the present file that survive."""
+        if self._keeps_access and (old := self.open(name)) and old.attributes:
+            attributes = after_overwrite(name, old.attributes, attributes)
+            if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
+                raise Refused(Invalid(Reason.TOO_MANY_ATTRIBUTES))
+        return attributes
 
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Give a file edited content, and return it. Attributes that described the old content are dropped."""

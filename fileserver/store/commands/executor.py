@@ -64,7 +64,9 @@ def execute(state: State, session: int, proposal: Proposal) -> Result:
     rights = state.users.rights(author)
     # Where there are users, a name without a credential could be anybody's.
     recorded_name = author.name if author.credential or not state.users.by_name else b""
-    changes = Changes(state, session, rights, recorded_name, is_staging_lost=filled is None)
+    changes = Changes(
+        state, session, rights, recorded_name, is_staging_lost=filled is None, keeps_access=proposal.keeps_access
+    )
     result: Result
     # A change of a whole folder makes many objects that end with it. They would set off a search of the whole heap.
     collects = gc.isenabled()

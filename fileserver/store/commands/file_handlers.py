@@ -59,7 +59,8 @@ def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> in
 def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
     """Create or replace a file."""
     deadline_us = changes.deadline_us(command.exptime)
-    return changes.write(command.name, command.content, deadline_us, command.attributes).version
+    attributes = changes.overwriting(command.name, command.attributes)
+    return changes.write(command.name, command.content, deadline_us, attributes).version
 
 
 def append(command: commands.Append, changes: Changes) -> int:
@@ -98,7 +99,9 @@ def copy(command: commands.Copy, changes: Changes) -> int:
     """Copy a file."""
     changes.open(command.target)
     file = require_version(changes.read(command.name), ANY_VERSION)
-    attributes = file.attributes if command.keeps_attributes else command.attributes
+    attributes = changes.overwriting(
+        command.target, file.attributes if command.keeps_attributes else command.attributes
+    )
     return changes.copy(command.name, file, command.target, attributes).version
 
 

@@ -72,7 +72,9 @@ def handle_kept(command: KeptCommand, changes: Changes) -> int:
         case CopyVersion():
             changes.open(command.target)
             file = _require_version(command.name, command.version, changes)
-            attributes = file.attributes if command.keeps_attributes else command.attributes
+            attributes = changes.overwriting(
+                command.target, file.attributes if command.keeps_attributes else command.attributes
+            )
             return changes.copy_version(command.name, file, command.target, attributes).version
         case MarkDeleted():
             if (current := changes.open(command.name)) is not None:

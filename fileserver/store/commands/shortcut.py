@@ -10,11 +10,13 @@ from collections.abc import Iterator, Sequence
 from itertools import repeat
 
 from fileserver.model.files import File, Name, deadline_after
+from fileserver.model.metadata import ACCESS_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.model.versions import TYPED_BATCHES_SINCE
 from fileserver.store.formats.writes import Writes
 from fileserver.store.state import State
+from fileserver.store.tables.files.stored_file import as_file
 from fileserver.store.tables.kept.version_table import Change
 
 
@@ -24,6 +26,8 @@ def write_all(state: State, writes: Writes) -> range | None:
     if state.unfinished_import is not None:
         return None
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
+        return None
+    if writes.keeps_access and _may_keep_access(state, writes):
         return None
     # The permission to write a file includes looking for its bucket, and no put makes a bucket disappear.
     if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
@@ -66,6 +70,13 @@ def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Itera
         new = written[name] = File(version, 0, writes.sizes[at], writes.contents[at], attributes, date_us)
         client = authors[at] if authors else b""
         yield Change(name, old, new, version, version, date_us, state.clock_us, client, False, unused)
+
+
+def _may_keep_access(state: State, writes: Writes) -> bool:
+    """Return whether a file has an owner or a mode that its write doesn't set. All writes set the same keys."""
+    unset = ACCESS_ATTRIBUTES.difference(dict(writes.attributes[0])) if writes.attributes else ACCESS_ATTRIBUTES
+    files = map(as_file, filter(None, map(state.table.files.get, writes.names)))
+    return not unset.isdisjoint([key for file in files for key, _ in file.attributes])
 
 
 def _are_permitted(state: State, writes: Writes) -> bool:

@@ -59,7 +59,8 @@ def complete_upload(command: commands.CompleteUpload, changes: Changes) -> int:
     if sum(part.size for part in parts) > command.size_max:
         raise Refused(TOO_LARGE)
     content = join_all(part.content for part in parts)
-    return changes.write(command.name, content, 0, command.attributes or upload.attributes).version
+    attributes = changes.overwriting(command.name, command.attributes or upload.attributes)
+    return changes.write(command.name, content, 0, attributes).version
 
 
 def stage(

@@ -4,7 +4,7 @@ Theory of operation
     A batch is the byte 2, any number of sections, and the byte 255. If it has much content that compresses well, it is
     the byte 3, the size of the rest (4 bytes), and the rest as an LZ4 block. Numbers are little-endian.
 
-    A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 64 are runs of that many plain writes
+    A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 128 are runs of that many plain writes
     (:mod:`fileserver.store.formats.writes`), by column. Each bit of the kind adds columns::
 
         always   names, content
@@ -14,6 +14,7 @@ Theory of operation
         8        clients, request numbers
         16       required versions, which make each write a cas
         32       attributes, which make each write a put; not with 16
+        64       no column, but `Proposal.keeps_access`
 
     A column of numbers has 8 bytes for each. A column of strings has all their sizes (4 bytes for content, otherwise 1)
     and then all their bytes. The puts of a run have the same keys. Their attributes are the size of the keys and the
@@ -23,6 +24,8 @@ Theory of operation
     Kind 128 has other proposals. The count is the size of a CBOR array, with this array for each proposal::
 
         [commands, is_transaction, [client, number] or null, [author, credential] or null, [staging, sizes] or null]
+
+    A proposal with `Proposal.keeps_access` has ``true`` as a sixth item.
 
     A command is ``[tag, *fields]``, as declared in :mod:`fileserver.model.commands`. Fields of the type `Content` have
     only the size; their bytes follow the CBOR array, so that they are copied no more than necessary.
@@ -84,7 +87,7 @@ _MARKS: Final = (_PLAIN, _COMPRESSED)
 _END: Final = b"\xff"
 _SIZE: Final = struct.Struct("<I")
 _SECTION: Final = struct.Struct("<BI")
-_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS, _PUTS = 1, 2, 4, 8, 16, 32
+_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS, _PUTS, _KEEPS_ACCESS = 1, 2, 4, 8, 16, 32, 64
 _RUN_KINDS: Final = frozenset(kind for kind in range(_PUTS + _CAS) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _TEXT_SIZES: Final = struct.Struct("<II")
 _PROPOSALS: Final = 128
@@ -123,7 +126,7 @@ def encode_batch(
     buffers = [_PLAIN, _DATE_HEAD, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
     content_bytes = 0
     try:
-        for command_type, group in groupby(proposals, run_type):
+        for (command_type, _), group in groupby(proposals, run_type):
             if command_type is not None:
                 content_bytes += _encode_run([*group], buffers)
             else:
@@ -168,7 +171,7 @@ def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes], keys: tuple
         credentials.append(author.credential)
         clients.append(once.client)
         numbers.append(once.number)
-    count, kind, head = len(names), 0, len(buffers)
+    count, kind, head = len(names), _KEEPS_ACCESS if proposals[0].keeps_access else 0, len(buffers)
     sizes = [*map(len, contents)]
     buffers += b"", bytes(map(len, names)), *names, sizes_column(count).pack(*sizes), *contents
     if any(exptimes):
@@ -224,6 +227,7 @@ def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], clust
                 once and (once.client, once.number),
                 author and (author.name, author.credential),
                 staged and (staged.number, staged.sizes),
+                *([True] if proposal.keeps_access else ()),
             )
         )
     encoded = cbor2.dumps(items)
@@ -272,7 +276,7 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
 
 
 def _decode_run(kind: int, count: int, read: _Read) -> Writes:
-    if kind not in _RUN_KINDS or not count:
+    if kind & ~_KEEPS_ACCESS not in _RUN_KINDS or not count:
         raise ValueError(f"a section is empty or has the unknown kind {kind}")
     if count == 1:  # Most batches of a server that isn't busy. It takes half the time without iterators.
         names: tuple[bytes, ...] = (read(read(1)[0]),)
@@ -288,6 +292,7 @@ def _decode_run(kind: int, count: int, read: _Read) -> Writes:
         raise ValueError(f"a plain write has more than {PIECE_BYTES} bytes")
     if not kind:
         return writes
+    writes.keeps_access = kind & _KEEPS_ACCESS != 0
     if kind & _EXPTIMES:
         writes.exptimes = numbers_column(count).unpack(read(8 * count))
         _check_exptimes(writes.exptimes)
@@ -339,13 +344,16 @@ def _check_exptimes(exptimes: Sequence[int]) -> None:
 def _decode_proposals(encoded: bytes, read: _Read, cluster_version: int) -> list[Proposal]:
     proposals = []
     items = cbor2.loads(encoded, max_depth=_PROPOSALS_DEPTH, allow_indefinite=False, immutable=True)
-    for commands, is_transaction, once, author, staged in items:
+    for commands, is_transaction, once, author, staged, *options in items:
+        if options not in ([], [True]):
+            raise ValueError(f"a proposal has unknown options: {options!r:.50}")
         proposal = Proposal(
             tuple([_decode_command(item, read) for item in commands]),
             None if once is None else RequestId(*once),
             is_transaction is True,
             None if author is None else Author(*author),
             None if staged is None else _decode_staged(*staged),
+            bool(options),
         )
         check_proposal(proposal, cluster_version)
         proposals.append(proposal)

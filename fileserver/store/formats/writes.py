@@ -23,10 +23,10 @@ from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
 _key_in: Final = itemgetter(0)
 
 
-def run_type(proposal: Proposal) -> type[Write | Cas] | None:
-    """Return the type of the commands in the `Writes` that a proposal can be part of; None if it isn't plain."""
+def run_type(proposal: Proposal) -> tuple[type | None, bool]:
+    """Return what the proposals of one `Writes` share: the type of command, None if not plain, and `keeps_access`."""
     if proposal.is_transaction or proposal.staged is not None or len(proposal.commands) != 1:
-        return None
+        return None, proposal.keeps_access
     command = proposal.commands[0]
     is_plain = (
         (type(command) is Write or type(command) is Cas)
@@ -36,7 +36,7 @@ def run_type(proposal: Proposal) -> type[Write | Cas] | None:
         and len(command.content) <= PIECE_BYTES
         and (proposal.once is None or proposal.once.number != 0)
     )
-    return type(command) if is_plain else None  # type: ignore[return-value]
+    return type(command) if is_plain else None, proposal.keeps_access
 
 
 def put_keys(proposal: Proposal) -> tuple[str, ...] | None:
@@ -66,6 +66,7 @@ class Writes:
     """If not empty, all commands are `Cas`."""
     attributes: Sequence[Attributes] = ()
     """If not empty, all proposals are puts."""
+    keeps_access: bool = False
 
     def proposals(self) -> list[Proposal]:
         """Return a proposal for each write."""
@@ -79,6 +80,7 @@ class Writes:
         authors = map(Author, self.authors or repeat(b""), self.credentials or repeat(0))
         ids = map(RequestId, self.clients or repeat(b""), self.numbers or repeat(0))
         for proposal, by, once in zip(proposals, authors, ids, strict=False):
+            proposal.keeps_access = self.keeps_access
             proposal.once = once if once.number else None
             proposal.author = by if by.name or by.credential else None
         return proposals

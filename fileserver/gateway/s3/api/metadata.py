@@ -161,7 +161,8 @@ def lasting_attributes(attributes: Attributes) -> dict[str, str]:
 def fitting(*choices: Mapping[str, str]) -> Attributes:
     """Return the first of some attributes that a file can have. Raises S3Error if all are too large."""
     for choice in choices:
-        if attributes_bytes(attributes := tuple(sorted(choice.items()))) <= ATTRIBUTES_BYTES_MAX:
+        room = 0 if choice is choices[-1] else 64  # For the owner and the mode, which the store may add.
+        if attributes_bytes(attributes := tuple(sorted(choice.items()))) + room <= ATTRIBUTES_BYTES_MAX:
             return attributes
     raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
 

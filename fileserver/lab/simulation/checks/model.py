@@ -204,6 +204,7 @@ class FilesModel:
         """The reverts of the present proposal, which only an exceeded quota refuses."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
+        self._keeps_access = False
         self._client = b""
         """Who makes the present change."""
         self._date_us = 0
@@ -321,6 +322,7 @@ class FilesModel:
 
     def _execute(self, index: int, session: int, proposal: Proposal) -> Applied:
         author, once = proposal.author or ANONYMOUS, proposal.once
+        self._keeps_access = proposal.keeps_access
         self._client = client = author.name if author.credential or not self.users.credentials else b""
         key = author.name if author.credential else b"", once.client if once else b""
         cached = {name: self.past[name][-1] for name in map(name_in, proposal.commands) if name.startswith(CACHED)}
@@ -512,6 +514,11 @@ class FilesModel:
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 
+    def _overwriting(self, name: bytes, new: Attributes) -> Attributes:
+        """Add the attributes that survive an overwrite. Simulated clients have one valid owner, and one valid mode."""
+        old = self.past[name][-1].attributes if self._keeps_access else ()
+        return tuple(sorted((dict({*old} & {("uid", "7"), ("mode", "0600")}) | dict(new)).items()))
+
     def _change_file(self, index: int, command: _Change) -> int:
         name, content, old = command.name, bytes_in(command), self.past[command.name][-1]
         exptime = getattr(command, "exptime", KEEP_EXPTIME)
@@ -527,7 +534,7 @@ class FilesModel:
                 self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
                 return 0
             case c.Write() | c.Cas():
-                flags, kept = flags_of(command.attributes), attributes_in(command)
+                flags, kept = flags_of(command.attributes), self._overwriting(name, attributes_in(command))
             case c.Prepend():
                 content += old.content
             case c.Increment():
@@ -647,6 +654,7 @@ class FilesModel:
             return self.past[command.target][-1].version
         if not command.keeps_attributes:
             file = attrs.evolve(file, flags=flags_of(command.attributes), attributes=attributes_in(command))
+        file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
         copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
         old = self.past[command.target][-1]
         if old.version and old.content == file.content:
@@ -696,7 +704,7 @@ class FilesModel:
                     return Invalid(Reason.PART_CHANGED)
                 content = b"".join(part[1] for part in parts if part)
                 self.assembled.add(content)
-                new = FileState(0, 0, content, 0, 0, modified_us=self._date_us)
+                new = FileState(0, 0, content, 0, 0, 0, self._overwriting(command.name, ()), self._date_us)
                 if len(content) > command.size_max:
                     return TOO_LARGE
                 return self._record(index, EventKind.WRITE, command.name, new, content)
@@ -753,6 +761,7 @@ class FilesModel:
             return NOT_FOUND
         if isinstance(command, c.Revert):
             return self._revert(index, name, file, self.past[name][-1].deadline_us)
+        file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
         copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
         return self._link(index, command.target, copy, is_moved=False)
 

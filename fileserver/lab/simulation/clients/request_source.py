@@ -48,7 +48,13 @@ LONG_ENDING = b"/" + b"%20" * 20 + b"x" * 994
 """Its path is so close to the limit that renaming its folder can fail."""
 REPEATED = (b"", b"header", b"header", b"\0" * 8)
 """Content that files get again and again, within transactions."""
-ATTRIBUTES = (("checksum-md5", "0"), ("content-type", 'text/plain; "\xe9"'), ("mtime", "1.5"))
+ATTRIBUTES = (
+    ("checksum-md5", "0"),
+    ("content-type", 'text/plain; "\xe9"'),
+    ("mode", "0600"),
+    ("mtime", "1.5"),
+    ("uid", "7"),
+)
 
 
 class RequestSource:
