@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from io import BytesIO
 
+import attrs
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fileserver.model.commands import Aborted, Cas, Proposal, RemoveUser, SetRule, SetUser, Write
+from fileserver.model.commands import DECLARATIONS, Aborted, Cas, Proposal, RemoveUser, SetRule, SetUser, Write
 from fileserver.model.errors import NOT_FOUND, WrongVersion
 from fileserver.model.s3.puts import put_of
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.commands.executor import execute
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
@@ -51,9 +53,19 @@ OTHERS = st.one_of(
 )
 EXPTIMES = st.sampled_from([0, 0, 0, 1, -1])
 CAS = st.builds(Cas, NAMES, st.binary(max_size=4), st.sampled_from([0, 0, 0, 1, 2, 3, -1]), EXPTIMES).map(propose)
-ATTRIBUTES = st.sampled_from([(), (("a", ""),), (("a", "\0\xff"),), (("a", "1"), ("b", "2"))])
+ATTRIBUTES = st.sampled_from([(), (("a", ""),), (("a", "\0\xff"),), (("mode", "0600"), ("uid", "2"))])
 IN_BUCKETS = st.sampled_from([b"a/", b"a/1", b"a/1", b"a/2", b"a/b/c", b"c/1"])
 PUTS = st.builds(put_of, st.builds(Write, IN_BUCKETS, st.binary(max_size=4), EXPTIMES, ATTRIBUTES), st.none())
+FIELDS = {
+    "int": st.integers(-1, 3) | st.just(99),
+    "bool": st.booleans(),
+    "bytes": st.just(b"id"),
+    "Name": NAMES | st.just(b"a/"),
+    "Content": st.sampled_from([b"", b"1"]),
+    "Exptime": EXPTIMES,
+    "Attributes": ATTRIBUTES,
+}
+DECLARED = {kind: st.builds(kind, *(FIELDS[field.type] for field in attrs.fields(kind))) for kind in DECLARATIONS}
 WRITES = st.builds(by, AUTHORS, st.builds(write, NAMES, st.binary(max_size=4), EXPTIMES) | CAS | PUTS)
 REQUEST_IDS = st.none() | st.tuples(st.sampled_from([b"x", b"y", b"z"]), st.sampled_from([1, 1, 1, 1, 1, 0, -1]))
 """A client, and what it adds to its last number."""
@@ -61,6 +73,7 @@ STEPS = st.tuples(
     st.lists(OTHERS, max_size=2),
     st.lists(st.tuples(WRITES, REQUEST_IDS), min_size=1, max_size=5),
     st.sampled_from([0, 0, 1, 1800, 3600]),
+    st.booleans(),
 )
 
 
@@ -70,11 +83,30 @@ def everything_in(store: Store) -> object:
 
 
 @settings(max_examples=examples(400), deadline=None)
-@given(st.sampled_from([1, 2, 3, 3]), st.booleans(), st.lists(STEPS, max_size=6))
+@given(st.sampled_from([1, 2, 3, SUPPORTED_VERSION, SUPPORTED_VERSION]), st.booleans(), st.lists(STEPS, max_size=6))
 def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, has_users: bool, steps: list) -> None:
+    compare(cluster_version, has_users, steps)
+
+
+@pytest.mark.parametrize("kind", DECLARED)
+@settings(max_examples=5, deadline=None)
+@given(st.data())
+def test_the_shortcut_respects_what_any_command_has_done(kind: type, data: st.DataObject) -> None:
+    names = b"a/1", b"a/2", b"a/3", b"b"
+    commands = [*map(propose, data.draw(st.lists(DECLARED[kind], min_size=3, max_size=3)))]
+    writes = [(write(name), None) for name in names]
+    compare(SUPPORTED_VERSION, False, [([], writes, 0, False), (commands, writes, 0, False), data.draw(STEPS)])
+
+
+def test_the_shortcut_keeps_owners() -> None:
+    puts = [(put_of(Write(b"a/1", b"", 0, attributes), None), None) for attributes in [(("uid", "7"),), ()]]
+    compare(SUPPORTED_VERSION, False, [([write(b"a/")], [*puts, (write(b"a/1"), None)], 0, True)])
+
+
+def compare(cluster_version: int, has_users: bool, steps: list) -> None:
     fast, general = new_store(cluster_version=cluster_version), new_store(cluster_version=cluster_version)
     numbers: dict[tuple[bytes, bytes], int] = {}
-    for others, writes, seconds in steps:
+    for others, writes, seconds, keeps_access in steps:
         for store in (fast, general):
             preparation = [by(OPERATOR, each) for each in [ADD_ANNA] * has_users + others]
             preparation = [each for each in preparation if needed_version(each) <= cluster_version]
@@ -88,7 +120,7 @@ def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, h
                 key = proposal.author.name if proposal.author and proposal.author.credential else b"", client
                 numbers[key] = numbers.get(key, 0) + step
                 proposal = once(client, numbers[key], proposal)
-            proposals.append(proposal)
+            proposals.append(attrs.evolve(proposal, keeps_access=keeps_access and cluster_version >= 4))
         assert run(fast, *proposals) == [execute(general, 1, proposal) for proposal in proposals]
         assert everything_in(fast) == everything_in(general)
 
