@@ -190,7 +190,7 @@ def leave_out_command(prefix: Name, rules: Sequence[KeepRule]) -> SetRule:
     # No version may go sooner than before. Ended rules still limit what they have kept.
     limits = [(rule.age_us, rule.versions) for rule in covering if rule >= in_force]
     age_us, versions = (max(each) if all(each) else 0 for each in zip(*limits, strict=True))
-    # Without any limit, the markers of deletions would pile up.
+    # Without any limit, tombstones would pile up.
     return SetRule(prefix, int(RuleState.SUSPENDED), age_us if age_us or versions else AGE_US_MAX, versions)
 
 

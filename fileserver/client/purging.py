@@ -24,7 +24,7 @@ async def purge_fully(
         try:
             await ask(Info(command.name, version=command.version))
         except (GoneError, NoSuchFileError):
-            if count := expect(int, await change(command)):  # A marker can't be read, but can be purged.
+            if count := expect(int, await change(command)):  # A tombstone can't be read, but can be purged.
                 return count
             name = command.name.decode("utf-8", "replace")
             error = NoSuchFileError(f"there is no such file: {name}", name)

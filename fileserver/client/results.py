@@ -211,7 +211,7 @@ def versioned(version: Version) -> FileVersion:
         client=version.client.decode(),
         is_deletion=version.is_deletion,
         is_latest=version.is_latest,
-        is_kept=version.kind in (VersionKind.KEPT, VersionKind.MARKER),
+        is_kept=version.kind in (VersionKind.KEPT, VersionKind.TOMBSTONE),
         replaced=date_of(version.replaced_us),
     )
 

@@ -77,7 +77,7 @@ class Details:
 
 @value
 class FoundVersion:
-    """A version or a marker, whose content the client doesn't want."""
+    """A version or a tombstone, whose content the client doesn't want."""
 
     version: Version
     clock_us: int

@@ -327,7 +327,7 @@ class CopyVersion:
 
 @command(46, "delete", since=3)
 class MarkDeleted:
-    """Add the marker of a deletion for a file that doesn't exist, as S3 does. The result is the marker's version.
+    """Add a tombstone for a file that doesn't exist, as S3 does. The result is the tombstone's version.
 
     It is refused with `WrongVersion` if the file exists, and with `NotFound` if no rule keeps its versions.
     """
@@ -337,7 +337,7 @@ class MarkDeleted:
 
 @command(47, "purge", since=3, needs_memory=False, needs_disk=False)
 class Purge:
-    """Remove kept versions and markers. The result is their number; if that is `PURGED_AT_ONCE`, more may be left."""
+    """Remove kept versions and tombstones. The result is their number; if it is `PURGED_AT_ONCE`, more may be left."""
 
     name: Name
     version: int = ANY_VERSION
@@ -346,7 +346,7 @@ class Purge:
 
 @command(48, "delete-version", since=3, needs_memory=False, needs_disk=False)
 class DeleteVersion:
-    """Remove a version or marker by its id, as S3 does. If it is the latest, the one before it takes its place."""
+    """Remove a version or tombstone by its id, as S3 does. If it is the latest, the one before it takes its place."""
 
     name: Name
     id: int
@@ -575,7 +575,7 @@ class ImportFile:
 
 @command(49, "import", since=3)
 class ImportVersion:
-    """Add a kept version or a marker from a backup, after all files (:mod:`fileserver.store.tables.kept.dump_view`)."""
+    """Add a backup's kept version or tombstone, after all files (:mod:`fileserver.store.tables.kept.dump_view`)."""
 
     name: Name
     content: Content
@@ -633,7 +633,7 @@ class ForgetDeleted:
 
 @command(50, "remove what is due", since=3)
 class RemoveDue:
-    """Remove a version, a marker or an upload if the rules say so (:mod:`fileserver.store.queries.due`).
+    """Remove a version, a tombstone or an upload if the rules say so (:mod:`fileserver.store.queries.due`).
 
     With neither a version nor an upload, remove the ended rule with this prefix.
     """

@@ -78,7 +78,7 @@ class ListLocks:
 
 @value
 class FindVersion:
-    """Ask for the `FoundVersion` with an id or a version: the current one, a kept one or a marker."""
+    """Ask for the `FoundVersion` with an id or a version: the current one, a kept one or a tombstone."""
 
     name: Name
     id: int
@@ -210,11 +210,11 @@ class ListVersions:
 
 @value
 class ListAllVersions:
-    """Ask for `VersionPage` items with current and kept versions and markers, by path and then newest first."""
+    """Ask for `VersionPage` items with current and kept versions and tombstones, by path and then newest first."""
 
     limit: int
     with_folders: bool = False
-    """As for `ListFiles`. A folder is listed if it has any file, kept version or marker."""
+    """As for `ListFiles`. A folder is listed if it has any file, kept version or tombstone."""
     only_deleted: bool = False
     """Whether to list only the newest kept version of each file that doesn't exist, besides the folders."""
     prefix: Name = b""

@@ -2,7 +2,7 @@
 
 Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
 ``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.rule_set`. A line ``rows <count>`` says
-how many of the backup's files stand for kept versions and markers.
+how many of the backup's files stand for kept versions and tombstones.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ _MICROSECOND: Final = timedelta(microseconds=1)
 _MALFORMED: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _KINDS: Final = {
     (True, False): VersionKind.KEPT,
-    (True, True): VersionKind.MARKER,
+    (True, True): VersionKind.TOMBSTONE,
     (False, False): VersionKind.RECENT,
     (False, True): VersionKind.RECENT_DELETION,
 }
@@ -159,7 +159,7 @@ def encode_version(version: Version, clock_us: int) -> bytes:
         return entry
     optional = {
         "deleted": version.is_deletion,
-        "kept": kind in (VersionKind.KEPT, VersionKind.MARKER),
+        "kept": kind in (VersionKind.KEPT, VersionKind.TOMBSTONE),
         "latest": version.is_latest,
         "since": format_date(version.since_us),
         "replaced": format_date(version.replaced_us),

@@ -1,7 +1,7 @@
 """Rules that keep earlier versions, and the versions as clients see them.
 
 Under a rule, every version that is replaced, deleted, renamed away or expires is *kept*, and every deletion leaves a
-*marker*. The rule with the longest matching prefix applies. :mod:`fileserver.store.tables.kept` does the keeping.
+*tombstone*. The rule with the longest matching prefix applies. :mod:`fileserver.store.tables.kept` does the keeping.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ PURGED_AT_ONCE: Final = 500
 NULL_ID: Final = 0
 """Asks for S3's null version: the one that was written while no rule kept versions."""
 LATEST_ID: Final = -1
-"""Asks for the current version, or else for the marker of the deletion."""
+"""Asks for the current version, or else for the tombstone of the deletion."""
 
 
 class Instant(NamedTuple):
@@ -124,7 +124,7 @@ class VersionKind(IntEnum):
 
     CURRENT = 0
     KEPT = 1
-    MARKER = 2
+    TOMBSTONE = 2
     """A deletion under a rule."""
     RECENT = 3
     """A version that only the history has, without its date and attributes."""
@@ -164,4 +164,4 @@ class Version(NamedTuple):
     @property
     def is_deletion(self) -> bool:
         """Whether there is no content to read."""
-        return self.kind in (VersionKind.MARKER, VersionKind.RECENT_DELETION)
+        return self.kind in (VersionKind.TOMBSTONE, VersionKind.RECENT_DELETION)

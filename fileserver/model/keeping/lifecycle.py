@@ -1,7 +1,7 @@
-"""The lifecycle rules of S3's buckets, which expire objects, noncurrent versions, markers and unfinished uploads.
+"""The lifecycle rules of S3's buckets, which expire objects, noncurrent versions, tombstones and unfinished uploads.
 
 A rule is one line of JSON with the fields of `LifecycleRule` that differ from their defaults. Objects and uploads are
-due by their dates, because S3 announces the date of an expiry. Versions and markers are due by the cluster clock.
+due by their dates, because S3 announces the date of an expiry. Versions and tombstones are due by the cluster clock.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ class LifecycleRule(NamedTuple):
     newer_versions: int = 0
     """How many noncurrent versions stay in spite of `noncurrent_days`."""
     expires_markers: bool = False
-    """Whether to remove a marker once it is the only version."""
+    """Whether to remove a tombstone once it is the only version."""
     abort_days: int = 0
     spelling: str = ""
     """For the gateway, which has to return a rule in the form in which it was given."""
 
     def covers(self, key: bytes, size: int | None = None) -> bool:
-        """Return whether the rule applies to an object. Markers and uploads have no size."""
+        """Return whether the rule applies to an object. Tombstones and uploads have no size."""
         if not (self.is_enabled and key and key.startswith(self.prefix.encode())):
             return False
         if size is None:

@@ -36,7 +36,7 @@ arrive before the next check, and the log that the next start has to read."""
 FILE_BYTES: Final = 500
 """The approximate overhead of a file."""
 ROW_BYTES: Final = 130
-"""The approximate overhead of a kept version or a marker."""
+"""The approximate overhead of a kept version or a tombstone."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
 TOLERATED_FRACTION: Final = 7 / 8

@@ -21,7 +21,7 @@ from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import name_of, path_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.store.state import State
-from fileserver.store.tables.kept.row import KEPT, MARKER, Row
+from fileserver.store.tables.kept.row import KEPT, TOMBSTONE, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
 _FILES_AT_ONCE: Final = 10
@@ -60,11 +60,11 @@ class Due:
         return abort_us is not None and abort_us <= self.date_us
 
     def exceeds_limits(self, row: Row, *, is_first: bool) -> bool:
-        """Return whether the limits of its rule remove a row. A marker stays as long as an older row does."""
+        """Return whether the limits of its rule remove a row. A tombstone stays as long as an older row does."""
         rule = self._state.kept.rules.limiting(row.name, row.until if row.flags & KEPT else row.version)
-        if rule is None or not row.flags & (KEPT | MARKER):
+        if rule is None or not row.flags & (KEPT | TOMBSTONE):
             return False
-        if row.flags & MARKER:
+        if row.flags & TOMBSTONE:
             return is_first and bool(rule.age_us or rule.versions)
         return self._is_older(row, rule.age_us) or (rule.versions > 0 and self._newer(row) >= rule.versions)
 
@@ -77,7 +77,7 @@ class Due:
             rules = [it for it in rules if not restored_us or restored_us + it.noncurrent_days * DAY_US <= self.date_us]
             old = [rule.newer_versions for rule in rules if self._is_older(row, rule.noncurrent_days * DAY_US)]
             return bool(old) and (not min(old) or self._newer(row) >= min(old))
-        return bool(is_first and row.flags & MARKER) and any(
+        return bool(is_first and row.flags & TOMBSTONE) and any(
             rule.expires_markers or (rule.days and rule.expiry_us(max(row.since_us, restored_us)) <= self.date_us)
             for rule in rules
         )

@@ -18,7 +18,7 @@ from fileserver.model.queries import ListAllVersions
 from fileserver.store.queries.past import after_entry, folder_of
 from fileserver.store.state import State
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.kept.row import CURRENT, KEPT, MARKER, NULL, Row
+from fileserver.store.tables.kept.row import CURRENT, KEPT, NULL, TOMBSTONE, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 from fileserver.store.tables.purges import Purges
 
@@ -29,7 +29,9 @@ def _version_of(row: Row, current: File | None = None) -> Version:
     """Describe a row. ``current`` is the file if the row is current."""
     kind, file = VersionKind.CURRENT, current
     if file is None:
-        kind, date_us = (VersionKind.KEPT, row.modified_us) if row.flags & KEPT else (VersionKind.MARKER, row.since_us)
+        kind, date_us = (
+            (VersionKind.KEPT, row.modified_us) if row.flags & KEPT else (VersionKind.TOMBSTONE, row.since_us)
+        )
         file = File(row.version, 0, row.size, b"", row.attributes, date_us)
     is_null, renamed_us = bool(row.flags & NULL), renamed_us_of(file.attributes)
     dates = row.until_us, 0, renamed_us, row.since_us if row.since_us > file.modified_us else 0
@@ -37,14 +39,14 @@ def _version_of(row: Row, current: File | None = None) -> Version:
 
 
 def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -> Iterator[Version]:
-    """Yield the current version, the kept ones and the markers up to an id, newest first."""
+    """Yield the current version, the kept ones and the tombstones up to an id, newest first."""
     if current is not None and (row := index.row_of(name, current)).id <= last:
         yield _version_of(row, current)
-    yield from map(_version_of, index.rows_of(name, last=last, mask=KEPT | MARKER, reverse=True))
+    yield from map(_version_of, index.rows_of(name, last=last, mask=KEPT | TOMBSTONE, reverse=True))
 
 
 def find_version(state: State, name: Name, wanted: int) -> Version | None:
-    """Return the version or marker with an id or a version, `NULL_ID` or `LATEST_ID`."""
+    """Return the version or tombstone with an id or a version, `NULL_ID` or `LATEST_ID`."""
     index, current = state.kept.index, state.table.get(name)
     if current is not None:
         own = index.row_of(name, current)
@@ -112,7 +114,7 @@ def _recent_versions(history: History, name: Name, before: int) -> Iterator[tupl
 def all_versions(
     state: State, prefixes: tuple[Name, ...], query: ListAllVersions, start: Name
 ) -> Generator[Version | None, None, None]:
-    """Yield the versions and markers of many files, by path from ``start`` on, and then newest first."""
+    """Yield the versions and tombstones of many files, by path from ``start`` on, and then newest first."""
     index, parent = state.kept.index.copy(), query.prefix if query.with_folders else None
     with closing(state.table.view_by_path(prefixes, start)) as view:
         read = view.next_slice if parent is None else partial(view.next_entries, prefix=parent)

@@ -15,7 +15,7 @@ from fileserver.model.files import FOLDER, File, Name, without_origin
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
 from fileserver.model.names import path_of, path_ranges
 from fileserver.store.state import State
-from fileserver.store.tables.kept.row import CURRENT, KEPT, MARKER, Row
+from fileserver.store.tables.kept.row import CURRENT, KEPT, TOMBSTONE, Row
 
 _LEAVES_AT_ONCE: Final = 100
 """Searching this many takes about 2 ms."""
@@ -104,7 +104,7 @@ class Past:
         if current is not None and current.version <= at:
             return current
         row = self._row_at(name, at)
-        if row is None or row.flags & MARKER or 0 < row.until <= at:
+        if row is None or row.flags & TOMBSTONE or 0 < row.until <= at:
             return None
         version = row.id if at < row.version else row.version
         if version != row.version and self.unknown((name,), at, is_prefix=False):
@@ -185,7 +185,7 @@ class Past:
         if current is not None and current.version == version:
             return current
         row = self._state.kept.find(name, version)
-        if row is None or row.flags & MARKER:
+        if row is None or row.flags & TOMBSTONE:
             return None
         if row.flags & KEPT:
             return self._state.kept.file_of(row)

@@ -107,7 +107,7 @@ def kept(store: Store, name: bytes) -> list[tuple[int, bytes | None]]:
     return [
         (it.file.version, None if it.is_deletion else joined(past.version(name, it.file.version).content))
         for it in reversed(listed)
-        if it.kind in (VersionKind.KEPT, VersionKind.MARKER)
+        if it.kind in (VersionKind.KEPT, VersionKind.TOMBSTONE)
     ]
 
 

@@ -29,7 +29,7 @@ class Rule(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """A version or a marker of one file."""
+    """A version or a tombstone of one file."""
 
     kind: VersionKind
     id: int
@@ -42,7 +42,7 @@ class Entry(NamedTuple):
     """The first version of the transaction that has replaced it."""
     until_clock_us: int = 0
     is_bare: bool = False
-    """Whether it is a marker that has removed no file, and so counts as one for quotas."""
+    """Whether it is a tombstone that has removed no file, and so counts as one for quotas."""
     file: FileState | None = None
     """Only for a kept version."""
     is_free: bool = False
@@ -165,7 +165,7 @@ class KeptModel:
         if prefix is None or entry.kind is VersionKind.CURRENT:
             return False
         rule = self.rules[prefix]
-        if entry.kind is VersionKind.MARKER:
+        if entry.kind is VersionKind.TOMBSTONE:
             return entry is self.of(name)[0] and bool(rule.age_us or rule.versions)
         newer = sum(each.id > entry.id for each in self._kept_of(name)) if rule.versions else 0
         return 0 < rule.age_us <= clock_us - entry.until_clock_us or 0 < rule.versions <= newer
@@ -245,7 +245,7 @@ class KeptModel:
         if entries and not entries[-1].until:
             entries[-1] = entries[-1]._replace(until=since, until_clock_us=clock_us)
         if state is not RuleState.ENDED:
-            kind = VersionKind.CURRENT if new.version else VersionKind.MARKER
+            kind = VersionKind.CURRENT if new.version else VersionKind.TOMBSTONE
             is_null = state is RuleState.SUSPENDED
             entries.append(Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare))
         self.entries[name] = tuple(entries)
@@ -270,7 +270,7 @@ class KeptModel:
         if oldest := self._surplus(name, 0):
             self.remove(name, oldest)
             first = self.of(name)[0]
-            if first.kind is VersionKind.MARKER and first.since == oldest.until:
+            if first.kind is VersionKind.TOMBSTONE and first.since == oldest.until:
                 self.remove(name, first)
 
     def remove(self, name: bytes, entry: Entry) -> None:

@@ -10,7 +10,7 @@ from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.keeping.kept import VersionKind
 from fileserver.store.store import Store
-from fileserver.store.tables.kept.row import BARE, KEPT, MARKER, NULL, Row
+from fileserver.store.tables.kept.row import BARE, KEPT, NULL, TOMBSTONE, Row
 
 
 def _unknown(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, int]]:
@@ -40,7 +40,7 @@ def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
 
 
 def check_rows(server_id: int, store: Store, model: KeptModel, blob_bytes: BlobBytes) -> None:
-    """Compare each version and marker, with its content."""
+    """Compare each version and tombstone, with its content."""
     found = (_found(row, store, blob_bytes) for row in store.kept.index.all_rows())
     for own, expected in zip_longest(found, (_expected(*each) for each in model.under(b""))):
         if own != expected:
@@ -48,7 +48,13 @@ def check_rows(server_id: int, store: Store, model: KeptModel, blob_bytes: BlobB
 
 
 def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
-    kind = VersionKind.KEPT if row.flags & KEPT else VersionKind.MARKER if row.flags & MARKER else VersionKind.CURRENT
+    kind = (
+        VersionKind.KEPT
+        if row.flags & KEPT
+        else VersionKind.TOMBSTONE
+        if row.flags & TOMBSTONE
+        else VersionKind.CURRENT
+    )
     is_null, is_bare = bool(row.flags & NULL), bool(row.flags & BARE)
     numbers = row.id, row.version, row.since, is_null, row.client, row.until, row.until_clock_us, is_bare
     if kind is not VersionKind.KEPT:

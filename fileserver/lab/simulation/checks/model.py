@@ -811,7 +811,7 @@ class FilesModel:
     def _erase_one(self, name: bytes, entry: Entry | None, version: int) -> None:
         if entry is None:
             self._erase([name], version, version)
-        elif entry.kind is not VersionKind.MARKER:
+        elif entry.kind is not VersionKind.TOMBSTONE:
             self._erase([name], entry.since, entry.version)
 
     def _erase(self, names: list[bytes], first: int, last: int) -> None:

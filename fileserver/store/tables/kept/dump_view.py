@@ -17,7 +17,7 @@ from fileserver.model.files import VERSION_MAX, File, Name, without_origin
 from fileserver.model.keeping.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.store.content.undo import is_record
-from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, TOMBSTONE, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
 SEPARATOR: Final = b"\t"
@@ -25,7 +25,7 @@ UNBROKEN: Final = b"+"
 _UNCHARGED: Final = 128
 """A flag that only dumps have: the content counts for quotas under the name that a rename has given it."""
 _NUMBERS: Final = 8
-_KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, KEPT | EDITED, MARKER, MARKER | BARE)
+_KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, KEPT | EDITED, TOMBSTONE, TOMBSTONE | BARE)
 
 
 def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:

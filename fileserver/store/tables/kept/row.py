@@ -13,20 +13,20 @@ from fileserver.model.keeping.kept import Gap, Instant
 # A row has exactly one of the first three flags.
 CURRENT: Final = 1
 KEPT: Final = 2
-MARKER: Final = 4
+TOMBSTONE: Final = 4
 NULL: Final = 8
 """S3 calls the row's id ``null``. At most one row of a name has this flag."""
 HAS_CONTENT: Final = 16
 """If a kept version has neither this flag nor `EDITED`, its content is the beginning of the next row's."""
 BARE: Final = 32
-"""The marker has removed no file. It counts as a file for quotas, because no kept version bounds such markers."""
+"""The tombstone has removed no file. It counts as a file for quotas, because no kept version bounds such tombstones."""
 EDITED: Final = 64
 """The content of the kept version is only how it differs from the next (:mod:`fileserver.store.content.undo`)."""
-ANY_ROW: Final = CURRENT | KEPT | MARKER
+ANY_ROW: Final = CURRENT | KEPT | TOMBSTONE
 
 
 class Row(NamedTuple):
-    """A current version, a kept version or the marker of a deletion.
+    """A current version, a kept version or a tombstone.
 
     `since` and `until` are the first versions of transactions. So a row is visible at the version ``at`` if
     ``since <= at < until``, and no instant shows half of a transaction. A row that has become current again keeps

@@ -1,4 +1,4 @@
-"""The versions that rules keep, with the markers of deletions.
+"""The versions that rules keep, and the tombstones of deleted files.
 
 Theory of operation
     Each change under a rule adds a row (:mod:`fileserver.store.tables.kept.row`). While its version is current, the row
@@ -34,7 +34,7 @@ from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instan
 from fileserver.model.quotas import Growth
 from fileserver.store.content.undo import rebuilt
 from fileserver.store.tables.kept.renamed import RenamedVersions
-from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
+from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, TOMBSTONE, Row, as_row
 from fileserver.store.tables.kept.row_index import RowIndex
 from fileserver.store.tables.kept.rule_table import RuleTable
 from fileserver.store.tables.quota_table import QuotaTable
@@ -192,7 +192,7 @@ class VersionTable:
             self.index.put_all(rows)
         for name, rule in rules.items():
             if rule.versions and (oldest := self._oldest_beyond(rule, name, rule.versions)):
-                self.remove_with_marker(oldest)
+                self.remove_with_tombstone(oldest)
 
     def _rows_for(self, change: Change, rule: KeepRule) -> list[Row]:
         """Return the completed last row of the file and that of the change, if any, and count them."""
@@ -218,7 +218,7 @@ class VersionTable:
             if rows and last is stored:
                 self._count(last, -1)
         if is_keeping or rule.state is RuleState.SUSPENDED:
-            flags = (CURRENT if new else MARKER if old else MARKER | BARE) | (0 if is_keeping else NULL)
+            flags = (CURRENT if new else TOMBSTONE if old else TOMBSTONE | BARE) | (0 if is_keeping else NULL)
             row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client))
             if (is_append or undo is not None) and new is not None and rows and rows[0].flags & KEPT:
                 row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
@@ -299,7 +299,7 @@ class VersionTable:
             self.charge_old_name(row)
         self.index.remove(row)
         self._count(row, -1)
-        if row.flags & KEPT:  # A marker says nothing that the version before it doesn't.
+        if row.flags & KEPT:  # A tombstone says nothing that the version before it doesn't.
             self.rules.add_gap(row.name, row.gap)
         self.removed += 1
 
@@ -318,11 +318,11 @@ class VersionTable:
         if earlier is not None and earlier.flags & EDITED:
             self.put(earlier._replace(charged_bytes=earlier.charged_bytes + freed_bytes))
 
-    def remove_with_marker(self, row: Row) -> None:
-        """Remove a kept version, and the marker of its deletion if no older row is left."""
+    def remove_with_tombstone(self, row: Row) -> None:
+        """Remove a kept version, and the tombstone of its deletion if no older row is left."""
         self.remove(row)
         first = self.index.next_of(row.name)
-        if first is not None and first.flags & MARKER and first.since == row.until:
+        if first is not None and first.flags & TOMBSTONE and first.since == row.until:
             self.remove(first)
 
     def _count(self, row: Row, sign: int) -> None:
