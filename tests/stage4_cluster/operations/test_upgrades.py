@@ -16,6 +16,9 @@ from tests.support.line_client import connected
 from tests.support.release_0_4 import kept_versions_in, use_kept_versions
 from tests.support.steady_work import more_than, steady_work
 
+NEW_REQUEST = b"resume-lease new 10 former 1\r\n"
+"""Needs cluster version 4."""
+
 
 async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:
     status = await eventually("a status", lambda: cluster.status(server_id))
@@ -74,8 +77,17 @@ async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, r
     cluster.checkout = release_0_4
     await cluster.start(3)
     use_version_3(cluster, 3)
-    assert await uses_version(cluster, 1, 3)
     await cluster.same_everywhere()
+    async with connected(cluster.port(1)) as client:
+        assert re.match(rb"ERR_CMD_ERR .* uses 3: start server 3 with release 0.5.0", await client.ask(NEW_REQUEST))
+
+
+async def test_a_server_that_has_not_caught_up_refuses_nothing_for_good(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3)
+    cluster.launch(1)
+    assert await uses_version(cluster, 1, 1)
+    async with connected(cluster.port(1)) as client:
+        assert (await client.ask(NEW_REQUEST)).startswith(b"ERR_INTERNAL not applied")
 
 
 async def test_a_cluster_that_has_never_been_complete_is_upgraded(make_cluster: MakeCluster, release_0_4: Path) -> None:
