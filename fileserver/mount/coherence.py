@@ -107,16 +107,16 @@ class Coherence:
         The kernel asks for the size at the end of a file. But it ignores the reply if anything is dropped meanwhile,
         and reports the old end.
         """
-        changes, drops = node.changes, node.drops
-        if changes == node.shown_changes:
+        changes, drops = node.cached.changes, node.cached.drops
+        if changes == node.cached.shown_changes:
             return
         size = self._nodes.size(node)
-        if drops > node.completed_drops:  # An old last page would show zeros after its former end.
+        if drops > node.cached.completed_drops:  # An old last page would show zeros after its former end.
             await self._kernel.settle()
-            node.completed_drops = max(node.completed_drops, drops)
+            node.cached.completed_drops = max(node.cached.completed_drops, drops)
         self._kernel.drop_stat(node.number)  # Replies that are on their way may have a smaller size.
         self._kernel.extend(node.number, min(size, self._nodes.size(node)))
-        node.shown_changes = changes
+        node.cached.shown_changes = changes
 
     async def _read_log(self, version: int) -> None:
         try:

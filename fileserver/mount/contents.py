@@ -13,7 +13,6 @@ the file can't be used until all programs have closed it. An outage only postpon
 from __future__ import annotations
 
 import errno
-import math
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from typing import Final, TypeAlias
@@ -33,7 +32,7 @@ from fileserver.model.names import path_of
 from fileserver.model.values import replace
 from fileserver.mount.attributes import for_change, for_write
 from fileserver.mount.coherence import Coherence
-from fileserver.mount.edits import Edits, Spools, WrittenRange
+from fileserver.mount.edits import Edits, PrivateCopy, Spools, WrittenRange
 from fileserver.mount.interface import StatChange
 from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.nodes import Node, NodeTable
@@ -85,7 +84,7 @@ class Contents:
     async def read(self, node: Node, offset: int, size: int) -> bytes:
         """Return a range of a file, with its edits."""
         _check_usable(node)
-        node.has_pages = True
+        node.cached.has_pages = True
         if node.edits is None:
             return await self._fetch(node, offset, size)
         async with node.mutex:
@@ -119,7 +118,7 @@ class Contents:
         while True:
             async with node.mutex:
                 self._check_edit(node, offset + len(data))
-                node.has_pages = True
+                node.cached.has_pages = True
                 is_written = self._write_if_room(node, offset, data)
                 if not is_written or (node.edits is not None and node.edits.range_count > _RANGES_MAX):
                     await self._save(node)
@@ -153,9 +152,9 @@ class Contents:
     async def append(self, node: Node, data: bytes) -> None:
         """Add to the end of a file, wherever that is by now."""
         async with node.mutex:
-            if node.is_private and node.edits is not None:
+            if isinstance(node.edits, PrivateCopy):
                 self._check_edit(node, node.edits.end + len(data))
-                self._write(node, node.edits.size(node.file.size), data)
+                self._write(node, node.edits.end, data)
                 return
             await self._save(node)
             self._check_edit(node, len(data))
@@ -206,7 +205,7 @@ class Contents:
     async def removing(self, node: Node) -> AsyncIterator[None]:
         """Keep an open file usable although the block removes it, by making a private copy first."""
         async with node.mutex:
-            copy = Edits(self.spools, math.inf)
+            copy = PrivateCopy(self.spools)
             try:
                 is_complete = await self._copy(node, copy)
                 yield
@@ -216,12 +215,11 @@ class Contents:
             if is_complete:
                 copy.attributes.update(node.edits.attributes if node.edits else {})
                 self.discard(node)
-                node.edits, node.is_private = copy, True
+                node.edits = copy
             else:
                 copy.close()
 
     async def _copy(self, node: Node, copy: Edits) -> bool:
-        copy.truncate(0)
         try:
             while piece := await self._read_edited(node, copy.end, _BATCH_BYTES):
                 if piece.count(0) == len(piece):  # A sparse file mustn't fill the local disk.
@@ -241,7 +239,6 @@ class Contents:
                 node.failure = None
                 if node.edits is not None and node not in self._unsaved:
                     self.discard(node)
-                    node.is_private = False
                     self._nodes.doubt_content(node)
 
     def discard(self, node: Node) -> None:
@@ -385,7 +382,7 @@ def _with_attributes(batch: list[_Edit], attributes: tuple[tuple[str, str], ...]
 
 
 def _after(file: File, commands: list[_Edit], streamed: WrittenRange | None, version: int, date_ns: int) -> File:
-    """Return what commands make of a file."""
+    """Predict the file's metadata after these commands."""
     size, attributes, modified_us = file.size, file.attributes, file.modified_us
     for command in commands:
         match command:

@@ -7,6 +7,7 @@ memory. The ranges are exact, so saving never touches a byte that this machine h
 from __future__ import annotations
 
 import errno
+import math
 import os
 import tempfile
 from bisect import bisect_left, bisect_right
@@ -139,6 +140,14 @@ class Edits:
         if self._spool is not None:
             self._spools.give_back(self._spool)
             self._spool = None
+
+
+class PrivateCopy(Edits):
+    """All content of a file that was removed while it was open. These edits are never saved."""
+
+    def __init__(self, spools: Spools) -> None:
+        super().__init__(spools, math.inf)
+        self.truncate(0)
 
 
 class WrittenRange:

@@ -20,11 +20,6 @@ class Mutex:
         self._waiters: deque[Event] | None = None
         """None while the mutex is free. Most are, and an empty deque is large."""
 
-    @property
-    def is_held(self) -> bool:
-        """Whether a task is inside."""
-        return self._waiters is not None
-
     async def __aenter__(self) -> None:
         if self._waiters is None:
             self._waiters = deque()

@@ -36,12 +36,11 @@ from fileserver.model.names import name_of
 from fileserver.model.queries import GetStatus, Info, ListFiles, MayWrite
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
-from fileserver.mount.directory_times import DirectoryTimes
 from fileserver.mount.interface import Entry, FileLock, KernelCache, Opened, Process, Space, Stat, StatChange
 from fileserver.mount.lease import LeaseHolder
 from fileserver.mount.listings import Listing
 from fileserver.mount.locks import Locks
-from fileserver.mount.nodes import Node, NodeTable
+from fileserver.mount.nodes import EntryChange, Node, NodeTable
 from fileserver.mount.options import Options
 from fileserver.mount.postponed import SHARED_MEMORY_SUFFIX
 from fileserver.mount.remote import Remote, RequestError, failure
@@ -73,7 +72,7 @@ class FileSystem:
         self._options: Final = options
         self._kernel: Final = kernel
         self._remote: Final = Remote(session, options.report)
-        self._nodes: Final = NodeTable(folder, session.driver, kernel, options, self._note_touch)
+        self._nodes: Final = NodeTable(folder, session.driver, kernel, options)
         self._coherence: Final = Coherence(
             self._remote, self._nodes, kernel, lambda: (each.node for each in self._files.values())
         )
@@ -85,7 +84,6 @@ class FileSystem:
         self._locks: Final = Locks(
             self._remote, self._coherence, self._lease, self._contents, lambda handle: handle in self._files
         )
-        self._times: Final = DirectoryTimes(self._remote, self._nodes, self._coherence, self._lease, self._tree.mutex)
         self._handles: Final = count(1)
         self._files: Final[dict[int, _OpenFile]] = {}
         self._listings: Final[dict[int, tuple[int, Listing]]] = {}
@@ -129,7 +127,7 @@ class FileSystem:
         self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
         self._tasks.append(session.driver.spawn(self._nodes.former_names.follow, "follow drops"))
         self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
-        self._tasks.append(session.driver.spawn(self._times.save_after_pauses, "save times"))
+        self._tasks.append(session.driver.spawn(self._tree.times.save_after_pauses, "save times"))
         self._tasks.append(session.driver.spawn(lambda: self._lease.keep(lambda: self._locks.needs_lease), "renew"))
 
     @property
@@ -155,7 +153,7 @@ class FileSystem:
     async def close(self) -> None:
         """Save all edits, release the locks, and end the background tasks."""
         await self._contents.close()
-        await self._times.save_all()
+        await self._tree.times.save_all()
         for task in self._tasks:
             task.cancel()
         for task in self._tasks:
@@ -217,9 +215,6 @@ class FileSystem:
         nodes.changed_through(parent, leaf)
         nodes.changed_through(new_parent, new_leaf)
 
-    def _note_touch(self, directory: Node) -> None:
-        self._times.note(directory)
-
     # Nodes
 
     async def stat(self, process: Process, node: int) -> Stat:
@@ -261,13 +256,13 @@ class FileSystem:
     async def _change_directory(self, process: Process, directory: Node, change: StatChange) -> None:
         async with self._tree.mutex:
             await self._coherence.enter(process, directory)
-            version, shown_ns = directory.entries_changed[0], self._nodes.stat(directory).mtime_ns
+            version, shown_ns = directory.entries_changed.version, self._nodes.stat(directory).mtime_ns
             if change.mtime_ns is None and shown_ns != self._nodes.metadata(directory).mtime_ns:
                 change = change._replace(mtime_ns=shown_ns)
             await self._tree.ensure_marker(directory)
             await self._contents.change(directory, change, may_defer=False)
             if directory.is_private and change.mtime_ns is not None:
-                directory.entries_changed = version, change.mtime_ns
+                directory.entries_changed = EntryChange(version, change.mtime_ns)
 
     async def read_link(self, node: int) -> bytes:
         """Return the target of a symbolic link."""
@@ -326,8 +321,8 @@ class FileSystem:
             self._lease.check_writable()
             if not self._may_write_all:  # Shells ignore the error of a close.
                 await self._remote.call(MayWrite(node.name))
-        handle, keeps_content = next(self._handles), node.drops == node.completed_drops
-        file = self._files[handle] = _OpenFile(node, process.pid, is_writable, node.drops)
+        handle, keeps_content = next(self._handles), node.cached.drops == node.cached.completed_drops
+        file = self._files[handle] = _OpenFile(node, process.pid, is_writable, node.cached.drops)
         node.handles += 1
         try:
             if node.name.endswith(SHARED_MEMORY_SUFFIX):
@@ -374,7 +369,7 @@ class FileSystem:
         file = self._files.pop(handle)
         node = file.node
         node.handles -= 1
-        node.completed_drops = max(node.completed_drops, file.drops)
+        node.cached.completed_drops = max(node.cached.completed_drops, file.drops)
         if file.is_writable:
             with suppress(OSError):  # These writes come from a mapping, or a close has reported the error.
                 await self._contents.save(node)
@@ -406,7 +401,9 @@ class FileSystem:
         """Write at an offset, or with ``is_append`` wherever the file ends."""
         file = self._files[handle]
         node = file.node
-        node.has_pages |= not file.is_direct  # The kernel caches an append at an offset that it has only guessed.
+        node.cached.has_pages |= (
+            not file.is_direct
+        )  # The kernel caches an append at an offset that it has only guessed.
         await (self._contents.append(node, data) if is_append else self._contents.write(node, offset, data))
 
     async def write_late(self, handle: int, offset: int, data: bytes, *, is_append: bool = False) -> None:

@@ -17,10 +17,11 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from hashlib import blake2b
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 from sortedcontainers import SortedDict
@@ -29,7 +30,7 @@ from fileserver.client.session import Driver
 from fileserver.model.files import FOLDER, File, Name, identity_of
 from fileserver.model.names import AFTER_ALL_PATHS, path_of
 from fileserver.mount.attributes import Metadata, metadata_in
-from fileserver.mount.edits import Edits
+from fileserver.mount.edits import Edits, PrivateCopy
 from fileserver.mount.exclusion import Mutex
 from fileserver.mount.former_names import FormerNames
 from fileserver.mount.interface import ROOT, KernelCache, Stat
@@ -40,6 +41,48 @@ CACHE_SECONDS: Final = 60
 _RECENT_NAMES: Final = 5000
 _DISPLACED_SECONDS: Final = 2.0
 """The kernel has long forgotten a node's old name after this time."""
+
+
+class Belief(Enum):
+    """How far a node's name and `File` can be relied on."""
+
+    CONFIRMED = auto()
+    """The cluster has answered so. The answer holds until an event brings a higher version."""
+    DOUBTED = auto()
+    """The cluster may have something else. The next answer makes the node CONFIRMED or GONE."""
+    GONE = auto()
+    """The file was removed, or is where the node can't follow. This state is final."""
+
+
+class Displacement(NamedTuple):
+    """Another machine was found to have moved or removed a node, and the kernel may still use the former name."""
+
+    since: float
+    ticket: int
+    """The ticket of `FormerNames` for the former name."""
+    informed_pids: set[int]
+
+
+class EntryChange(NamedTuple):
+    """The last change in a directory that this mount has noticed."""
+
+    version: int = 0
+    date_ns: int = 0
+
+
+@attrs.define(weakref_slot=False)
+class Cached:
+    """What the kernel may have cached of a node and hasn't been told to drop, and how far it lags behind."""
+
+    has_stat: bool = False
+    has_pages: bool = False
+    drops: int = 0
+    """How often the kernel has been told to drop the pages."""
+    completed_drops: int = 0
+    changes: int = 0
+    """How often the content may have changed without the kernel's part."""
+    shown_changes: int = 0
+    """The value of `changes` when the kernel was last told the size (`Coherence.show_size`)."""
 
 
 @attrs.define(eq=False, weakref_slot=False)
@@ -54,42 +97,27 @@ class Node:
     """Without content; `FOLDER` for a directory without a marker."""
     mutex: Mutex
     """Held while the content is changed or saved."""
-    lookups: int = 0
+    belief: Belief = Belief.CONFIRMED
     heard: int = 0
-    """The node is stale while its version is below this one."""
-    is_doubted: bool = False
-    """Whether the node is stale whatever its version is."""
-    is_gone: bool = False
-    displaced: tuple[float, set[int]] | None = None
-    """When another machine was found to have moved or removed the node, and the processes that know this."""
+    """The version of the last event for the node's name."""
+    entries_changed: EntryChange = attrs.Factory(EntryChange)
+    parsed: Metadata | None = None
+
+    # The kernel's view
+    lookups: int = 0
+    cached: Cached = attrs.Factory(Cached)
     name_ticket: int = 0
     """The ticket of `FormerNames` for the present name, once an event has removed that name."""
-    former_ticket: int = 0
-    """The ticket for the name before the node was displaced."""
-    has_stat: bool = False
-    """Whether the kernel may have cached a `Stat` that it hasn't been told to drop."""
-    changes: int = 0
-    """How often the content may have changed without the kernel's part."""
-    shown_changes: int = 0
-    """The value of `changes` when the kernel was last told the size (`Coherence.show_size`)."""
-    has_pages: bool = False
-    """Whether the kernel may have cached content that it hasn't been told to drop."""
-    drops: int = 0
-    """How often the kernel has been told to drop the content."""
-    completed_drops: int = 0
-    """How many of these are known to have taken effect."""
-    entries_changed: tuple[int, int] = (0, 0)
-    """The version and the date in nanoseconds of the last change in a directory that this mount has noticed."""
+    displaced: Displacement | None = None
+
+    # The programs' use
     handles: int = 0
     """How often the file is open."""
     edits: Edits | None = None
-    is_private: bool = False
-    """Whether the edits are never saved, because the cluster has no file for the node."""
     is_taken: bool = False
     """Whether no other machine can open the file."""
     failure: OSError | None = None
     """Why the file can't be used until all handles are closed."""
-    parsed: tuple[File, Metadata] | None = None
 
     @property
     def is_directory(self) -> bool:
@@ -104,7 +132,22 @@ class Node:
     @property
     def is_stale(self) -> bool:
         """Whether the cluster has to be asked before the node is shown."""
-        return (self.is_doubted or self.heard > self.file.version) and not self.is_gone
+        return self.heard > self.file.version if self.belief is Belief.CONFIRMED else self.belief is Belief.DOUBTED
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the node has no file any more."""
+        return self.belief is Belief.GONE
+
+    @property
+    def is_private(self) -> bool:
+        """Whether the edits are never saved: the file was removed while open, or this is the root of all files."""
+        return isinstance(self.edits, PrivateCopy) or not self.name
+
+    def doubt(self) -> None:
+        """Make the node stale, without telling the kernel. The root of all files has no marker to ask about."""
+        if self.name and not self.is_gone:
+            self.belief = Belief.DOUBTED
 
 
 def split(name: Name) -> tuple[Name, bytes]:
@@ -117,11 +160,7 @@ def split(name: Name) -> tuple[Name, bytes]:
 class NodeTable:
     """The nodes of one mount. This keeps the kernel's caches in step with them, and never waits."""
 
-    def __init__(
-        self, folder: Name, driver: Driver, kernel: KernelCache, options: Options, on_touch: Callable[[Node], None]
-    ) -> None:
-        """``on_touch`` is called when this mount has changed the entries of a directory."""
-        self._on_touch: Final = on_touch
+    def __init__(self, folder: Name, driver: Driver, kernel: KernelCache, options: Options) -> None:
         self.is_trusted = True
         """Whether changes are known to arrive. If not, every node stays stale."""
         self.changing: Final[dict[Node, None]] = {}
@@ -146,10 +185,7 @@ class NodeTable:
         self._markers: Final[dict[Name, int]] = {}
         """The markers that events have most recently shown to exist. An event can't tell an edit from a creation."""
         self.root: Final = self._add(folder, FOLDER)
-        self.root.is_doubted, self.root.is_private = bool(folder), not folder
-
-    def __len__(self) -> int:
-        return len(self._by_number)
+        self.root.doubt()
 
     def __getitem__(self, number: int) -> Node:
         return self._by_number.get(number) or self._by_alias[number]
@@ -171,13 +207,12 @@ class NodeTable:
 
     def metadata(self, node: Node) -> Metadata:
         """Return the mode, owner and times of a node, with its unsaved changes."""
-        file = node.file
-        if node.edits is None and node.parsed is not None and node.parsed[0] is file:
-            return node.parsed[1]
-        attributes = dict(file.attributes) | (node.edits.attributes if node.edits else {})
-        date_ns = file.modified_us * 1000 or self._mounted_ns
+        if node.edits is None and node.parsed is not None:
+            return node.parsed
+        attributes = dict(node.file.attributes) | (node.edits.attributes if node.edits else {})
+        date_ns = node.file.modified_us * 1000 or self._mounted_ns
         metadata = metadata_in(attributes, date_ns, self._options, is_directory=node.is_directory)
-        node.parsed = None if node.edits else (file, metadata)
+        node.parsed = None if node.edits else metadata
         return metadata
 
     def size(self, node: Node) -> int:
@@ -193,7 +228,7 @@ class NodeTable:
         if version > node.file.version or (changed_ns and changed_ns > mtime_ns == ctime_ns):
             mtime_ns = ctime_ns = changed_ns
         links, seconds = int(not node.is_gone), 0 if node.is_stale or node.is_gone else CACHE_SECONDS
-        node.has_stat |= bool(seconds)
+        node.cached.has_stat |= bool(seconds)
         return Stat(node.number, node.inode, mode, size, links, uid, gid, device, atime_ns, mtime_ns, ctime_ns, seconds)
 
     def preview(self, name: Name, file: File) -> Stat:
@@ -206,26 +241,26 @@ class NodeTable:
         node.lookups += 1
         node.name_ticket = 0
         if node.displaced is not None:
-            node.displaced[1].add(pid)
+            node.displaced.informed_pids.add(pid)
         return self.stat(node)
 
     def is_news(self, node: Node, pid: int) -> bool:
         """Return whether a process may have reached a node by a name that it no longer has. That is true only once."""
         if node.displaced is None:
             return False
-        since, informed = node.displaced
-        if self._driver.now() > since + _DISPLACED_SECONDS:
-            node.displaced = None
+        if self._driver.now() > node.displaced.since + _DISPLACED_SECONDS:
+            if not self.has_former_name(node):
+                node.displaced = None
             return False
-        is_informed = pid in informed
-        informed.add(pid)
+        is_informed = pid in node.displaced.informed_pids
+        node.displaced.informed_pids.add(pid)
         return not is_informed
 
     # Aliases (:mod:`~fileserver.mount.former_names`)
 
     def has_former_name(self, node: Node) -> bool:
         """Return whether the kernel may still find a node under a name that it no longer has."""
-        return self.former_names.may_be_cached(node.former_ticket)
+        return node.displaced is not None and self.former_names.may_be_cached(node.displaced.ticket)
 
     def as_alias(self, found: Stat) -> Stat:
         """Return the result of a lookup with a new alias."""
@@ -275,14 +310,14 @@ class NodeTable:
         if node.name != name:
             self._displace(node)
             if node.is_directory:  # What it contains has moved too, and those events may not have arrived yet.
-                for each in [*map(self.named, self._by_name.irange(node.name, node.name + AFTER_ALL_PATHS))]:
-                    if each is not None and each is not node:
+                for each in self._below(node.name):
+                    if each is not node:
                         self.doubt(each)
         if file.version != node.file.version:
             self._drop_content(node)
         if file != node.file or name != node.name or self.named(name) is not node:  # Otherwise it stays parsed.
             self._relist(node, name, file)
-        node.is_doubted = False
+        node.belief = Belief.CONFIRMED
         if not file.version:
             node.heard = 0
         if self.is_outdated(name, file, generation):
@@ -293,7 +328,7 @@ class NodeTable:
         if not node.is_gone:
             self._displace(node)
             self._unlist(node)
-            node.is_gone = True
+            node.belief = Belief.GONE
 
     # Changes by this mount
 
@@ -318,17 +353,16 @@ class NodeTable:
         self._remember(name, version)
         if (node := self.named(name)) is not None and node.file.version < version:
             self._unlist(node)
-            node.is_doubted = True  # The node may have been renamed elsewhere, and another file removed.
-            node.is_gone = node.is_directory  # The kernel never revives a removed directory.
+            # A file may have been renamed elsewhere, and another one removed. The kernel never revives a directory.
+            node.belief = Belief.GONE if node.is_directory else Belief.DOUBTED
 
     def renamed(self, source: Name, target: Name, version: int) -> None:
         """Note that a file has another name, or a directory with all that it contains."""
         is_directory = source.endswith(b"/")
-        names = [*self._by_name.irange(source, source + AFTER_ALL_PATHS)] if is_directory else [source]
-        for node in filter(None, [*map(self.named, names)]):
-            if node.file.version < version:
+        for node in self._below(source) if is_directory else [self.named(source)]:
+            if node is not None and node.file.version < version:
                 self._relist(node, target + node.name[len(source) :], node.file)
-                node.is_doubted = True  # The file has a new version.
+                node.doubt()  # The file has a new version.
                 self._kernel.drop_stat(node.number)
         self._remember(source, version)
         if is_directory:  # The listings that are in progress have the old names.
@@ -336,14 +370,10 @@ class NodeTable:
 
     def touch(self, directory: Node, version: int) -> None:
         """Note that the entries of a directory have changed."""
-        self._advance_time(directory, version)
-        self._on_touch(directory)
-
-    def _advance_time(self, directory: Node, version: int) -> None:
-        if version > directory.entries_changed[0]:
+        if version > directory.entries_changed.version:
             # The last change may have been dated by a machine whose clock is ahead.
-            last_ns = max(directory.entries_changed[1], self.metadata(directory).ctime_ns)
-            directory.entries_changed = version, max(self._options.date_ns(), last_ns + 1)
+            last_ns = max(directory.entries_changed.date_ns, self.metadata(directory).ctime_ns)
+            directory.entries_changed = EntryChange(version, max(self._options.date_ns(), last_ns + 1))
 
     # Changes anywhere
 
@@ -369,23 +399,23 @@ class NodeTable:
             return
         _put_recent(self._directory_dates, split(name)[0], self._options.date_ns())
         for directory in self._ancestors(name):
-            if version <= max(directory.entries_changed[0], directory.file.version):
+            if version <= max(directory.entries_changed.version, directory.file.version):
                 return
-            self._advance_time(directory, version)
+            self.touch(directory, version)
             self._kernel.drop_stat(directory.number)
             if directory.file.version or not is_removal or directory is self.root:
                 return
-            directory.is_doubted = True  # Without a marker, a directory ends with its last file.
+            directory.doubt()  # Without a marker, a directory ends with its last file.
             self.drop_entry(directory, may_stay=True)
 
     def doubt(self, node: Node) -> None:
         """Make a node stale, because the cluster may have something else."""
-        node.is_doubted = bool(node.name)
+        node.doubt()
         self.invalidate(node)
 
     def doubt_content(self, node: Node) -> None:
         """Make a node stale although its name is known to be right."""
-        node.is_doubted = True
+        node.doubt()
         self._drop_content(node)
 
     def doubt_all(self) -> None:
@@ -394,7 +424,7 @@ class NodeTable:
         self._markers.clear()
         for node in self._by_number.values():
             if node.is_taken:  # Its pages are mapped, and fetching one in an outage would end the program with SIGBUS.
-                node.is_doubted = True
+                node.doubt()
             elif not node.is_gone:
                 self.doubt(node)
 
@@ -410,19 +440,18 @@ class NodeTable:
             (self._kernel.expire_entry if may_stay else self._kernel.drop_entry)(parent.number, leaf)
 
     def _drop_content(self, node: Node) -> None:
-        node.changes += 1
-        if node.has_stat:  # A needless drop would make the kernel ignore the reply that it is waiting for.
-            node.has_stat = False
+        node.cached.changes += 1
+        if node.cached.has_stat:  # A needless drop would make the kernel ignore the reply that it is waiting for.
+            node.cached.has_stat = False
             self._kernel.drop_stat(node.number)
-        if node.has_pages:
-            node.has_pages = False
-            node.drops += 1
+        if node.cached.has_pages:
+            node.cached.has_pages = False
+            node.cached.drops += 1
             self._kernel.drop_content(node.number)
 
     def _displace(self, node: Node) -> None:
-        node.displaced = self._driver.now(), set()
         self.drop_entry(node)
-        node.former_ticket = node.name_ticket or self.former_names.ticket()
+        node.displaced = Displacement(self._driver.now(), node.name_ticket or self.former_names.ticket(), set())
         self._kernel.drop_stat(node.number)
 
     def _remember(self, name: Name, version: int) -> None:
@@ -439,17 +468,22 @@ class NodeTable:
 
     # The indexes
 
+    def _below(self, directory: Name) -> list[Node]:
+        return [self._by_name[name] for name in self._by_name.irange(directory, directory + AFTER_ALL_PATHS)]
+
     def _add(self, name: Name, file: File) -> Node:
         self._last_number += 1
         node = Node(self._last_number, _inode_of(name, file), name, file, Mutex(self._driver))
         if node.is_directory:  # Without a marker, only the present is sure to be no earlier than the last change.
-            node.entries_changed = 0, self._directory_dates.get(name, 0) if file.version else self._options.date_ns()
+            date_ns = self._directory_dates.get(name, 0) if file.version else self._options.date_ns()
+            node.entries_changed = EntryChange(0, date_ns)
         self._by_number[node.number] = node
         self._relist(node, name, file)
         return node
 
     def _relist(self, node: Node, name: Name, file: File) -> None:
-        if node.number not in self._by_number:  # The kernel has forgotten the node while a request was in flight.
+        node.parsed = None
+        if node.is_gone or node.number not in self._by_number:  # It was lost or forgotten with a request in flight.
             node.name, node.file = name, file
             return
         holder = self.named(name)

@@ -31,6 +31,7 @@ from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.mount.attributes import for_marker, for_new_file, for_rename
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import Contents
+from fileserver.mount.directory_times import DirectoryTimes
 from fileserver.mount.exclusion import SharedMutex
 from fileserver.mount.interface import LEAF_BYTES_MAX, Process
 from fileserver.mount.lease import LeaseHolder
@@ -60,6 +61,7 @@ class Tree:
     ) -> None:
         self.mutex: Final = SharedMutex(remote.driver)
         """Shared by all that use the name of a directory, which would otherwise seem gone while it is renamed."""
+        self.times: Final = DirectoryTimes(remote, nodes, coherence, lease, self.mutex)
         self._remote: Final = remote
         self._nodes: Final = nodes
         self._coherence: Final = coherence
@@ -291,6 +293,7 @@ class Tree:
             raise
         for directory in directories:
             self._nodes.touch(directory, version)
+            self.times.note(directory)
         return version
 
     async def _commit_keeping(self, directory: Node, commands: Sequence[TransactionCommand]) -> int:
