@@ -31,7 +31,7 @@ from fileserver.backup.progress import Progress
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.client.session import expect, run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, SetRule
-from fileserver.model.files import File, Name, without_origin
+from fileserver.model.files import File, Name, fold_origin
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import VERSION_4
@@ -297,7 +297,7 @@ def _imports(dump: Dump, *, is_upgraded: bool, is_wanted: _Filter) -> Iterator[C
 
     def command(name: Name, file: File) -> Change:
         name, _, details = name.partition(SEPARATOR)
-        attributes = file.attributes if is_upgraded else without_origin(file.attributes)
+        attributes = fold_origin(file.attributes, file.origin if is_upgraded else ())
         if details:
             details = UNBROKEN + details if is_upgraded else details
             return ImportVersion(name, file.content, file.version, details, attributes, file.modified_us), file.size

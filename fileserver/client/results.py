@@ -183,7 +183,7 @@ class Summary:
 def described(name: bytes, file: files.File) -> FileInfo:
     """Return the result for a file or folder in a reply with details."""
     seconds = file.deadline_us // MICROSECONDS
-    attributes, identity = dict(files.without_origin(file.attributes)), files.identity_of(file)
+    attributes, identity = dict(file.attributes), file.identity
     return FileInfo(name, file.version, file.size, seconds, date_of(file.modified_us), attributes, identity=identity)
 
 

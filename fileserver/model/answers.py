@@ -67,12 +67,10 @@ class Details:
     name: Name
     file: File
     clock_us: int
-    renamed_us: int = 0
-    """When the file got its name, if that was by a rename."""
 
     def renamed_us_of(self, earlier: File) -> int:
         """Return `renamed_us` for a file that was read a moment ago. If it is outdated, no date is recent enough."""
-        return self.renamed_us if earlier.version == self.file.version else DATE_US_MAX
+        return self.file.renamed_us if earlier.version == self.file.version else DATE_US_MAX
 
 
 @value

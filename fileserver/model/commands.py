@@ -13,7 +13,7 @@ import attrs
 
 from fileserver.model.contents import Content, size_of
 from fileserver.model.errors import Error
-from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name, has_origin
+from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name, unfold_origin
 from fileserver.model.users import Author
 from fileserver.model.values import value
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
@@ -204,7 +204,7 @@ class DeleteAll:
 
 @command(57, "check", since=3, needs_memory=False, needs_disk=False)
 class CheckIdentity:
-    """Abort the transaction unless a name has the file with this identity (`identity_of`)."""
+    """Abort the transaction unless a name has the file with this identity (`File.identity`)."""
 
     name: Name
     identity: int
@@ -569,6 +569,7 @@ class ImportFile:
     version: int
     exptime: Exptime = 0
     attributes: Attributes = ()
+    """With the file's origin (`fold_origin`), because the fields of a released command never change."""
     modified_us: int = 0
     """0 if the backup has no dates."""
 
@@ -844,7 +845,7 @@ class Proposal:
         """Return whether a cluster may still have servers of the previous release, which can't execute this."""
         return cluster_version < SUPPORTED_VERSION and any(
             DECLARATIONS[type(each)].since > PREVIOUS_VERSION
-            or (isinstance(each, ImportFile | ImportVersion) and has_origin(each.attributes))
+            or (isinstance(each, ImportFile | ImportVersion) and unfold_origin(each.attributes)[1])
             for each in self.commands
         )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import zlib
 from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
@@ -48,12 +49,23 @@ TAGS_ATTRIBUTE: Final = "x-amz-tagging"
 MTIME_ATTRIBUTE: Final = "mtime"
 """When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
 TIME_ATTRIBUTES: Final = ("atime", "ctime", MTIME_ATTRIBUTE)
-ORIGIN_ATTRIBUTE: Final = ""
-"""What a file has from before its version, as two numbers with a space between. Clients can neither set nor see it.
 
-The first is when the file got its name by a rename, in microseconds since 1970, and the second is its identity. Either
-is 0 if it doesn't apply, and a file that has just been written lacks the attribute.
-"""
+PackedOrigin: TypeAlias = tuple[int, ...]
+"""An `Origin` as a plain tuple, which the garbage collector ignores. ``Origin(*packed)`` names its fields."""
+
+
+class Origin(NamedTuple):
+    """A file's fields that are 0 after a write. Snapshots, digests, backups and replies follow this declaration."""
+
+    identity: int = 0
+    """The version that made the file, if it has been renamed or edited since."""
+    renamed_us: int = 0
+    """When the file got its name or became current again, if that was after its content was last changed."""
+
+    @property
+    def packed(self) -> PackedOrigin:
+        """Nothing for a plain file. Otherwise the two fields that release 0.4.0 reads, and any later ones if set."""
+        return (*self,) if any(self[2:]) else self[:2] if any(self) else ()
 
 
 class File(NamedTuple):
@@ -68,6 +80,17 @@ class File(NamedTuple):
     attributes: Attributes = ()
     modified_us: int = 0
     """When the content was last changed, in microseconds since 1970; 0 if that isn't known."""
+    origin: PackedOrigin = ()
+
+    @property
+    def identity(self) -> int:
+        """The version that made the file. Renames and edits keep this number, and no other file ever has it."""
+        return (self.origin and self.origin[0]) or self.version
+
+    @property
+    def renamed_us(self) -> int:
+        """When the file was renamed; 0 if it hasn't been since its content was last changed."""
+        return self.origin[1] if self.origin else 0
 
     def exptime(self, clock_us: int) -> Exptime:
         """Return the seconds that the file has left."""
@@ -76,6 +99,26 @@ class File(NamedTuple):
 
 FOLDER: Final = File(0, 0, 0, b"")
 """Stands for a folder in a listing."""
+
+
+ORIGIN_KEY: Final = ""
+is_folded_origin: Final = re.compile(f"[0-9]{{1,18}}( [0-9]{{1,19}}){{1,{len(Origin._fields) - 1}}}").fullmatch
+
+
+def fold_origin(attributes: Attributes, origin: PackedOrigin) -> Attributes:
+    """Encode an origin as an attribute, for the formats that have no field for it: snapshots, digests and imports."""
+    if not origin:
+        return attributes
+    identity, renamed_us, *later = origin
+    return (ORIGIN_KEY, " ".join(map(str, (renamed_us, identity, *later)))), *attributes
+
+
+def unfold_origin(folded: Attributes) -> tuple[Attributes, PackedOrigin]:
+    """Return what `fold_origin` was given."""
+    if not folded or folded[0][0] != ORIGIN_KEY:
+        return folded, ()
+    renamed_us, identity, *later = map(int, folded[0][1].split())
+    return folded[1:], Origin(identity, renamed_us, *later).packed
 
 
 def deadline_after(exptime: Exptime, clock_us: int) -> int:
@@ -112,49 +155,12 @@ def tags_checksum(attributes: Attributes) -> int:
 
 def after_edit(attributes: Attributes) -> Attributes:
     """Return the attributes that are still true after a change to part of the content."""
-    outdated = MTIME_ATTRIBUTE, ORIGIN_ATTRIBUTE
-    return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] not in outdated)
-
-
-def has_origin(attributes: Attributes) -> bool:
-    """Return whether the attributes include an identity or the date of a rename."""
-    return bool(attributes) and attributes[0][0] == ORIGIN_ATTRIBUTE
-
-
-def renamed_us_of(attributes: Attributes) -> int:
-    """Return when a file was renamed; 0 if it hasn't been since its content was written."""
-    return int(attributes[0][1].partition(" ")[0]) if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else 0
-
-
-def identity_in(attributes: Attributes) -> int:
-    """Return the identity of a file with these attributes; 0 if that is its version."""
-    return int(attributes[0][1].partition(" ")[2]) if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else 0
-
-
-def identity_of(file: File) -> int:
-    """Return the version that made a file. Renames and edits keep this number, and no other file ever has it."""
-    return identity_in(file.attributes) or file.version
-
-
-def is_edited(attributes: Attributes) -> bool:
-    """Return whether a file's origin is what an edit leaves: an identity, and no date of a rename."""
-    return bool(attributes) and attributes[0][0] == ORIGIN_ATTRIBUTE and attributes[0][1][0] == "0"
-
-
-def without_origin(attributes: Attributes) -> Attributes:
-    """Return the attributes that a copy gets."""
-    return attributes[1:] if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else attributes
+    return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] != MTIME_ATTRIBUTE)
 
 
 def without_times(attributes: Attributes) -> Attributes:
     """Return the attributes whose change is worth a kept version."""
-    return tuple(pair for pair in without_origin(attributes) if pair[0] not in TIME_ATTRIBUTES)
-
-
-def with_origin(attributes: Attributes, *, identity: int = 0, renamed_us: int = 0) -> Attributes:
-    """Return the attributes with the identity and the date of the rename replaced."""
-    others = without_origin(attributes)
-    return ((ORIGIN_ATTRIBUTE, f"{renamed_us} {identity}"), *others) if identity or renamed_us else others
+    return tuple(pair for pair in attributes if pair[0] not in TIME_ATTRIBUTES)
 
 
 def merged_attributes(old: Attributes, changes: Attributes) -> Attributes:
@@ -177,5 +183,15 @@ def is_changed_since(seconds: int, modified_us: int, renamed_us: int) -> bool:
 def attributes_bytes(attributes: Attributes) -> int:
     """Return how much attributes count against `ATTRIBUTES_BYTES_MAX`. Raises UnicodeError for a lone surrogate."""
     flags = dict(attributes).get(FLAGS_ATTRIBUTE)
-    size_bytes = len("".join(chain(*without_origin(attributes))).encode())
+    size_bytes = len("".join(chain(*attributes)).encode())
     return size_bytes - (0 if flags is None else len(FLAGS_ATTRIBUTE + flags))
+
+
+def identity_of(file: File) -> int:
+    """Return the identity of a file whose metadata a mount may have predicted."""
+    return Origin(*unfold_origin(file.attributes)[1]).identity or file.identity
+
+
+def with_origin(attributes: Attributes, *, identity: int) -> Attributes:
+    """Return the attributes of a file whose metadata a mount predicts."""
+    return fold_origin(unfold_origin(attributes)[0], Origin(identity).packed)

@@ -15,20 +15,22 @@ from fileserver.model.files import (
     FLAGS_ATTRIBUTE,
     FOLDER,
     MICROSECONDS,
-    ORIGIN_ATTRIBUTE,
+    ORIGIN_KEY,
     Attributes,
     File,
     Name,
+    Origin,
+    PackedOrigin,
     attributes_bytes,
-    identity_in,
-    with_origin,
 )
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import path_of
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
-_HIDDEN: Final = frozenset((FLAGS_ATTRIBUTE, ORIGIN_ATTRIBUTE))
+_HIDDEN: Final = frozenset((FLAGS_ATTRIBUTE, ORIGIN_KEY))
+_ORIGIN_FIELDS: Final = {field.removesuffix("_us"): field.endswith("_us") for field in Origin._fields}
+"""The key of each field, and whether it is a date."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 _MALFORMED: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)
@@ -105,7 +107,7 @@ def attributes_of(values: Any) -> Attributes:
     return attributes
 
 
-def encode_entry(name: Name, file: File, clock_us: int, renamed_us: int = 0) -> bytes:
+def encode_entry(name: Name, file: File, clock_us: int, *, with_renamed: bool = True) -> bytes:
     """Return a file or `FOLDER` as a JSON object in one line."""
     quoted_name, quoted_path = (
         _quoted(name.decode("utf-8", "replace")),
@@ -115,12 +117,15 @@ def encode_entry(name: Name, file: File, clock_us: int, renamed_us: int = 0) -> 
     if not file.version:
         return f'{{{names}, "folder": true}}'.encode()
     modified = format_date(file.modified_us)
-    renamed = f'"renamed": "{format_date(renamed_us)}", ' if renamed_us else ""
-    identity = f'"identity": {number}, ' if (number := identity_in(file.attributes)) else ""
+    origin = ""
+    if file.origin:
+        for (key, is_date), number in zip(_ORIGIN_FIELDS.items(), file.origin, strict=False):
+            if number and (with_renamed or key != "renamed"):
+                origin += f'"{key}": "{format_date(number)}", ' if is_date else f'"{key}": {number}, '
     return (
         f'{{{names}, "version": {file.version}, "size": {file.size}, '
         f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_quoted(modified) if modified else "null"}, '
-        f'{identity}{renamed}"attributes": '
+        f'{origin}"attributes": '
     ).encode() + b"%b}" % encode_attributes(file.attributes)
 
 
@@ -139,22 +144,19 @@ def _entry_in(values: Any) -> tuple[Name, File]:
     modified_us = _microseconds(values["modified"]) if values["modified"] else 0
     deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
     attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
-    if "identity" in values:
-        attributes = with_origin(attributes, identity=int(values["identity"]))
-    return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us)
-
-
-def parse_renamed_us(line: bytes) -> int:
-    """Return the date of the rename in a line that `parse_entry` accepts; 0 if there is none. Raises ValueError."""
-    try:
-        return _microseconds(date) if b'"renamed"' in line and (date := json.loads(line).get("renamed")) else 0
-    except (TypeError, OverflowError) as error:
-        raise ValueError(f"not the date of a rename: {error}") from error
+    origin: PackedOrigin = ()
+    if values.keys() & _ORIGIN_FIELDS:
+        numbers = (
+            _microseconds(values[key]) if is_date and key in values else int(values.get(key, 0))
+            for key, is_date in _ORIGIN_FIELDS.items()
+        )
+        origin = Origin(*numbers).packed
+    return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us, origin)
 
 
 def encode_version(version: Version, clock_us: int) -> bytes:
     """Return a version as `encode_entry` does, with more keys. Those that would be false or unknown are left out."""
-    entry, kind = encode_entry(version.name, version.file, clock_us, version.renamed_us), version.kind
+    entry, kind = encode_entry(version.name, version.file, clock_us), version.kind
     if kind is VersionKind.FOLDER:
         return entry
     optional = {
@@ -183,9 +185,7 @@ def parse_version(line: bytes) -> Version:
             return Version(name, VersionKind.FOLDER, file, 0)
         is_latest = bool(values.get("latest"))
         kind = _KINDS[bool(values.get("kept")), bool(values.get("deleted"))]
-        replaced_us, renamed_us, since_us = (
-            _microseconds(values[key]) if key in values else 0 for key in ("replaced", "renamed", "since")
-        )
+        replaced_us, since_us = (_microseconds(values[key]) if key in values else 0 for key in ("replaced", "since"))
         return Version(
             name,
             VersionKind.CURRENT if is_latest and kind is VersionKind.RECENT else kind,
@@ -196,7 +196,6 @@ def parse_version(line: bytes) -> Version:
             is_latest,
             replaced_us,
             -int(values["age"]) * MICROSECONDS - 1 if "age" in values else 0,
-            renamed_us,
             since_us,
         )
     except _MALFORMED as error:

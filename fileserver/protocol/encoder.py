@@ -11,11 +11,11 @@ from typing import Any, Final
 
 from fileserver.model.commands import Command, ImportFile, ImportVersion, Proposal, RequestId, Write
 from fileserver.model.contents import bytes_of, loaded_pieces
-from fileserver.model.files import VERSION_MAX, flags_of, has_origin, identity_in, renamed_us_of
+from fileserver.model.files import VERSION_MAX, flags_of, unfold_origin
 from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read, ReadRange
 from fileserver.model.values import replace
 from fileserver.protocol.details import encode_attributes
-from fileserver.protocol.fields import NUMBYTES
+from fileserver.protocol.fields import NUMBYTES, ORIGIN
 from fileserver.protocol.grammar import RULES, Rule
 from fileserver.protocol.requests import Begin, Commit, Request
 from fileserver.protocol.telnet import ESCAPE
@@ -152,7 +152,7 @@ def _line(rule: Rule, request: Any, once: RequestId | None, content_bytes: int) 
     modified_us = getattr(request, "modified_us", 0)
     if len(attributes) > bool(flags) or modified_us or not getattr(request, "keeps_attributes", True):
         encoded, date = encode_attributes(attributes), b" %d" % modified_us if modified_us else b""
-        if type(request) in (ImportFile, ImportVersion) and has_origin(attributes):
-            date = b" %d %d %d" % (modified_us, identity_in(attributes), renamed_us_of(attributes))
+        if type(request) in (ImportFile, ImportVersion) and (origin := unfold_origin(attributes)[1]):
+            date = b" %d %b" % (modified_us, ORIGIN.encode(origin))
         return b"attributes %d%b\r\n%b\r\n%b\r\n" % (len(encoded), date, encoded, line)
     return line + b"\r\n"

@@ -16,6 +16,8 @@ from fileserver.model.files import (
     PATH_BYTES_MAX,
     QUOTA_PREFIX_BYTES_MAX,
     VERSION_MAX,
+    Origin,
+    PackedOrigin,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RuleState
 from fileserver.model.names import is_forbidden, is_too_long
@@ -126,6 +128,12 @@ def _number_between(least: int, most: int, complaint: str) -> Field:
     return Field(parse)
 
 
+def _origin(word: bytes) -> PackedOrigin:
+    numbers = word.split(b",", len(Origin._fields) - 1)
+    fields = (DATE if name.endswith("_us") else _number(f"the {name}") for name in Origin._fields)
+    return Origin(*(field.parse(number) for field, number in zip(fields, numbers, strict=False))).packed
+
+
 def _version_or_instant(word: bytes) -> int | At:
     return At(VERSION.parse(word[1:])) if word.startswith(b"@") else int(VERSION.parse(word))
 
@@ -173,6 +181,7 @@ SWITCH: Final = _number_between(0, 1, "the switch is not a whole number")
 BOOLEAN: Final = Field(lambda word: bool(SWITCH.parse(word)))
 FLAGS: Final = _number_between(0, FLAGS_MAX, "the flags are not a whole number")
 DATE: Final = _number_between(0, DATE_US_MAX, "the date is not a whole number of microseconds")
+ORIGIN: Final = Field(_origin, lambda origin: b",".join(map(b"%d".__mod__, origin)))
 QUOTA_LIMIT: Final = Field(_quota_limit)
 QUOTA_PREFIX: Final = Field(_quota_prefix, _same)
 NUMBYTES: Final = Field(lambda _: b"")

@@ -7,7 +7,7 @@ docs/protocol.md describes the requests, except for these, which are only for ``
 * ``salvage [<settings> [<prefix>]]`` is an ``export`` that says ``CHECKING`` while it verifies a large file, and
   ``LOST <name>`` for an unreadable one. If ``<settings>`` is 1, it includes users and quotas.
 * ``salvage-all`` adds rules and kept versions, and ``import-version`` loads these. If ``<origins>`` is 1, the ``DUMP``
-  line may end in `` 1``. Files then have ``#<identity>,<date of the rename>``, which ``attributes`` takes back.
+  line may end in `` 1``. Files then have ``#<origin>``, numbers with commas between, which ``attributes`` takes back.
 * ``version``, ``all-versions``, ``mark-deleted``, ``delete-version`` and ``lifecycle`` serve S3's versioning.
 * ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
 * ``tag`` and ``check-tags`` replace and check the tags of a version.
@@ -53,6 +53,7 @@ from fileserver.protocol.fields import (
     NAME,
     NUMBYTES,
     OFFSET,
+    ORIGIN,
     PART,
     QUOTA_LIMIT,
     QUOTA_PREFIX,
@@ -236,8 +237,8 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, target=NAME, once=True, fixed={"merges": False}),
     Rule("delete-all <prefix>", commands.DeleteAll, "delete a folder",
          name=NAME, once=True),
-    Rule("attributes <numbytes> [<date> [<identity> [<renamed>]]]", requests.SetDetails,
-         content=NUMBYTES, modified_us=DATE, identity=IDENTITY, renamed_us=DATE, content_bytes_max=JSON_BYTES_MAX),
+    Rule("attributes <numbytes> [<date> [<origin>]]", requests.SetDetails,
+         content=NUMBYTES, modified_us=DATE, origin=ORIGIN, content_bytes_max=JSON_BYTES_MAX),
     Rule("info <name> [<version>]", queries.Info, "describe a file as JSON",
          name=NAME, version=VERSION_OR_INSTANT, fixed={"is_replaced": False}),
     Rule("info-replaced <name>", queries.Info,

@@ -32,7 +32,7 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of
-from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags, with_origin
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, fold_origin, with_flags
 from fileserver.model.queries import Read
 from fileserver.model.s3.puts import put_of
 from fileserver.model.values import replace
@@ -333,8 +333,8 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
         return BadRequest(str(error), False)
     if isinstance(command, ImportFile | ImportVersion):
         command = replace(command, modified_us=details.modified_us)
-        attributes = with_origin(attributes, identity=details.identity, renamed_us=details.renamed_us)
-    elif details.modified_us or details.identity or details.renamed_us:
+        attributes = fold_origin(attributes, details.origin)
+    elif details.modified_us or details.origin:
         return BadRequest("only an import can set the date of a file; use the attribute mtime", False)
     elif isinstance(command, Copy | CopyVersion):
         command = replace(command, keeps_attributes=False)

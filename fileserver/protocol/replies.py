@@ -72,23 +72,13 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import Event
 from fileserver.model.file_locks import encode_spans
-from fileserver.model.files import (
-    MICROSECONDS,
-    File,
-    Name,
-    flags_of,
-    has_origin,
-    identity_in,
-    identity_of,
-    remaining_seconds,
-    renamed_us_of,
-)
+from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_entry, encode_version
-from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
+from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY, ORIGIN
 
 DIR_BYTES_MAX: Final = 512 << 20
 """A listing is collected in memory, where its JSON can take many times as much as the files do."""
@@ -159,7 +149,7 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
 
 def encode_contents(answer: Contents) -> bytes | Sequence[Piece]:
     """Return the reply to a read, in pieces if it is long."""
-    version, deadline_us, size, content, _, _ = answer.file
+    version, deadline_us, size, content, _, _, _ = answer.file
     exptime = remaining_seconds(deadline_us, answer.clock_us) if deadline_us else 0
     if size <= JOINED_BYTES_MAX and type(content) is bytes:
         return b"CONTENTS %d %d %d\r\n%b\r\n" % (version, size, exptime, content)
@@ -171,15 +161,15 @@ def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - on
     match answer:
         case Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
-        case Details(name, file, clock_us, renamed_us):
-            return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us, renamed_us)]))
+        case Details(name, file, clock_us):
+            return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us)]))
         case FoundVersion(version, clock_us):
             return b"".join(_sized(b"VERSION", [encode_version(version, clock_us)]))
         case Excerpt(file, clock_us, content, with_details, with_identity):
             numbers = file.version, size_of(content), file.exptime(clock_us), file.size
             details = _details(file) if with_details else b""
             if with_identity:
-                details = b" #%d%b" % (identity_of(file), details)
+                details = b" #%d%b" % (file.identity, details)
             return _with_content(b"CONTENTS %d %d %d %d%b\r\n" % (*numbers, details), content)
         case Locks(claims):
             return _sized(b"LOCKS", [b"%b %d %b\n" % (it.lease, it.is_wanted, encode_spans(it.spans)) for it in claims])
@@ -326,7 +316,7 @@ def encode_listed_files(page: FilePage) -> bytes:
 
 
 def _entry_lines(page: FilePage) -> bytes:
-    return b"".join([encode_entry(name, file, page.clock_us) + b"\n" for name, file in page.files])
+    return b"".join([encode_entry(name, file, page.clock_us, with_renamed=False) + b"\n" for name, file in page.files])
 
 
 def _details(file: File) -> bytes:
@@ -339,12 +329,12 @@ def encode_dumped_files(page: FilePage, *, with_details: bool = False, with_orig
     pieces: list[Piece] = []
     joined: list[bytes] = []
     for name, file in page.files:
-        version, deadline_us, size, content, attributes, _ = file
+        version, deadline_us, size, content, attributes, _, origin = file
         exptime = remaining_seconds(deadline_us, page.clock_us) if deadline_us else 0
         if attributes and (flags := flags_of(attributes)):
             name = b"%b %d" % (name, flags)
-        if with_origins and has_origin(attributes):
-            name += b" #%d,%d" % (identity_in(attributes), renamed_us_of(attributes))
+        if with_origins and origin:
+            name += b" #" + ORIGIN.encode(origin)
         if with_details:
             name += _details(file)
         if size <= JOINED_BYTES_MAX and type(content) is bytes:

@@ -64,7 +64,7 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.file_locks import Claim, parse_spans
-from fileserver.model.files import MICROSECONDS, File, Name, with_flags, with_origin
+from fileserver.model.files import MICROSECONDS, File, Name, Origin, with_flags
 from fileserver.model.keeping.kept import Instant, Unknown
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
@@ -72,7 +72,7 @@ from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
-from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us, parse_version
+from fileserver.protocol.details import parse_attributes, parse_entry, parse_version
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, ReplyBuffer, malformed
@@ -303,6 +303,7 @@ _PLACEHOLDERS: Final = {
     b"<word>": rb"([^ \n]{1,4096})",
     b"<prefix>": rb"([^ \n]*)",
     b"<json>": rb"(\{[^\n]*\})",
+    b"<origin>": rb"(\d{1,19}(?:,\d{1,19}){1,%d})" % (len(Origin._fields) - 1),
     b"<kind>": b"(%b)" % b"|".join(_KINDS),
     b"[": b"(?:",
     b"]": b")?",
@@ -322,11 +323,10 @@ def _contents(
 ) -> Contents | Excerpt:
     if file_size:
         attributes = parse_attributes(encoded) if encoded else ()
-        if identity and identity != version:
-            attributes = with_origin(attributes, identity=int(identity))
-        file = File(int(version), int(exptime) * MICROSECONDS, int(file_size), b"", attributes, int(date or 0))
+        origin = Origin(int(identity)).packed if identity and identity != version else ()
+        file = File(int(version), int(exptime) * MICROSECONDS, int(file_size), b"", attributes, int(date or 0), origin)
         return Excerpt(file, 0, content, bool(date), bool(identity))
-    return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0)), 0)
+    return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0, ())), 0)
 
 
 def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
@@ -334,18 +334,17 @@ def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
 
 
 def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]:
-    version, size, exptime, name, flags, identity, renamed, date, encoded = fields
+    version, size, exptime, name, flags, numbers, date, encoded = fields
     attributes = parse_attributes(encoded) if encoded else ()
     if flags:
         attributes = with_flags(int(flags), attributes)
-    if identity:
-        attributes = with_origin(attributes, identity=int(identity), renamed_us=int(renamed))
-    return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, attributes, int(date or 0)))
+    details = attributes, int(date or 0), Origin(*map(int, numbers.split(b","))).packed if numbers else ()
+    return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, *details))
 
 
 def _file_page(lines: bytes) -> FilePage:
     files = [
-        (name, _file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0)))
+        (name, _file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0, ())))
         for name, version, size, exptime in _LISTED_FILE.matches(lines)
     ]
     return FilePage(files, 0)
@@ -444,7 +443,7 @@ _FORMS: Final = {
     b"QUEUED": _Form(b"QUEUED", Queued),
     b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),
-    b"INFO": _Form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0, parse_renamed_us(line))),
+    b"INFO": _Form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0)),
     b"VERSION": _Form(b"VERSION <size>", lambda _size, line: FoundVersion(parse_version(line), 0)),
     b"INSTANT": _Form(b"INSTANT <n> @<n>", lambda *numbers: FoundInstant(Instant(*map(int, numbers)))),
     b"PARTLY": _Form(b"PARTLY <n> @<n> <size>", _partly_known),
@@ -479,7 +478,7 @@ _SIZED: Final = _Form(rb"\w+ <size>")
 _DUMP: Final = _Form(b"DUMP <n> <n>[ (1)]")
 _LOST: Final = _Form(b"LOST <word>")
 _FILE: Final = _Form(
-    b"FILE <n> <size> <n> <word>[ <n>][ #<n>,<n>][ @<n> <json>]",
+    b"FILE <n> <size> <n> <word>[ <n>][ #<origin>][ @<n> <json>]",
     lambda *match: FilePage([_dumped_file(match[:-1], match[-1])], 0),
     is_file=True,
 )

@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import Proposal, RequestId
 from fileserver.model.contents import Content
+from fileserver.model.files import PackedOrigin
 from fileserver.model.queries import Query
 from fileserver.model.values import value
 
@@ -96,9 +97,8 @@ class SetDetails:
     content: Content
     """A JSON object."""
     modified_us: int = 0
-    """Only for an import, as are the following fields."""
-    identity: int = 0
-    renamed_us: int = 0
+    """Only for an import, as is the origin."""
+    origin: PackedOrigin = ()
 
 
 @value

@@ -21,7 +21,7 @@ from fileserver.model.answers import Contents
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Command, Delete, Proposal, Revert, RevertAll, Touch
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
-from fileserver.model.files import File, Name, without_origin
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
 from fileserver.model.names import path_of
 from fileserver.model.queries import Info, ListFiles, MayWrite, Read
@@ -111,7 +111,7 @@ async def _is_same(session: Caller, difference: Difference) -> bool:
         return False
     if old.version == new.version:
         return True
-    if without_origin(old.attributes) == without_origin(new.attributes) and old.size == new.size <= _COMPARED_BYTES_MAX:
+    if old.attributes == new.attributes and old.size == new.size <= _COMPARED_BYTES_MAX:
         with suppress(NoSuchFileError):
             then, now = [expect(Contents, await session.call(each)) for each in (Read(name, old.version), Read(name))]
             return bytes_of(then.file.content) == bytes_of(now.file.content)

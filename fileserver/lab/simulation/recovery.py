@@ -292,9 +292,9 @@ def _bytes_between_snapshots(server: SimulatedServer) -> int:
 
 def _details_bytes(name: bytes, stored: StoredFile) -> int:
     """Return what a file's attributes and a long name add to a snapshot. The attributes repeat the name."""
-    attributes = as_file(stored).attributes
+    file = as_file(stored)
     name_bytes = len(name) if len(name) > FILE_BYTES_MAX else 0
-    return attributes_bytes(attributes) + name_bytes * (2 if attributes else 1)
+    return attributes_bytes(file.attributes) + name_bytes * (2 if file.attributes or file.origin else 1)
 
 
 async def _read_blobs(server: SimulatedServer) -> None:

@@ -151,8 +151,6 @@ class Version(NamedTuple):
     """The date at which a kept version was replaced."""
     clock_us: int = 0
     """For what only the history has: when the change was made; 0 if that isn't known."""
-    renamed_us: int = 0
-    """When the version got this name or became current again, if that was after it was written."""
     since_us: int = 0
     """When the name first had this version, if that was after the content was written."""
 

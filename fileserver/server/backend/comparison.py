@@ -15,7 +15,7 @@ from fileserver.model.blobs import Extent
 from fileserver.model.commands import Proposal, ReportDigest
 from fileserver.model.contents import pieces_of
 from fileserver.model.errors import Error, Invalid, Reason
-from fileserver.model.files import File
+from fileserver.model.files import File, fold_origin
 from fileserver.model.names import path_of
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.store.formats.batches import encode_batch
@@ -126,8 +126,9 @@ class Comparison:
         for name, file in files:
             pieces.append(b"%d %b %d %d " % (len(name), name, file.version, file.size))
             if checkpoint.covers_details:
+                attributes = fold_origin(file.attributes, file.origin)
                 # Not `repr`, which depends on the Unicode version of this Python.
-                pieces.append(b"%d %d %a " % (file.deadline_us, file.modified_us, file.attributes))
+                pieces.append(b"%d %d %a " % (file.deadline_us, file.modified_us, attributes))
             for piece in pieces_of(file.content):
                 if isinstance(piece, bytes):
                     pieces.append(piece)

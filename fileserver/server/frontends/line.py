@@ -14,6 +14,7 @@ from fileserver.model.answers import Answer, Contents, Details, Done, EventPage,
 from fileserver.model.commands import Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import IMPORTING, NOT_FOUND, Error, WatchTooSlow, invalid
+from fileserver.model.files import Origin
 from fileserver.model.queries import (
     Dump,
     FindInstant,
@@ -391,8 +392,9 @@ class LineConversation(Conversation[Request]):
         answer = self._service.answer(self, query)
         if answer is None:
             return None
-        if type(answer) is Details and not self.is_relayed:  # Only the gateway's conditions need the date of a rename.
-            answer = Details(answer.name, answer.file, answer.clock_us)
+        if type(answer) is Details and answer.file.origin and not self.is_relayed:
+            origin = Origin(*answer.file.origin)._replace(renamed_us=0)  # Only the gateway's conditions need this date.
+            answer = Details(answer.name, answer.file._replace(origin=origin.packed), answer.clock_us)
         if type(query) is Stop and type(answer) is Done:
             self.stops_server = True
             self._close_after(OK)

@@ -15,7 +15,7 @@ from fileserver.model.blobs import BlobId, Extent
 from fileserver.model.commands import Compact, Proposal, Result
 from fileserver.model.contents import Content, as_content, extents_of, pieces_of
 from fileserver.model.errors import Error
-from fileserver.model.files import Name, identity_in
+from fileserver.model.files import Name
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
@@ -115,7 +115,7 @@ class Compactor:
             return start
         # A file that was never edited shares its blobs with the files from which it was copied. But a copy or a
         # revert can have so many pieces that the first patch is refused.
-        if (file := store.lookup(name)) is None or not identity_in(file.attributes):
+        if (file := store.lookup(name)) is None or file.identity == file.version:
             return worst_window(layout) if is_wasteful(layout, shares_blobs=True) else None
         # Unused bytes count for quotas, and mustn't be what fills one. Kept versions would hold them anyway.
         unused_bytes = 0 if store.kept.rules.in_force(name) else layout.unused_bytes

@@ -32,7 +32,7 @@ from fileserver.model.blobs import Extent, Location
 from fileserver.model.contents import Content, pieces_of
 from fileserver.model.errors import IMPORTING, LEASE_LOST, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
-from fileserver.model.files import File, Name, renamed_us_of
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
@@ -201,7 +201,7 @@ class Reader:
         found = self.read(caller, name, version, "info")
         if not isinstance(found, Contents):
             return found
-        return Details(name, self._dated(name, found.file), found.clock_us, renamed_us_of(found.file.attributes))
+        return Details(name, self._dated(name, found.file), found.clock_us)
 
     def _find_file(self, caller: Caller, identity: int) -> Details | Error | None:
         name = self._store.table.name_of(identity)

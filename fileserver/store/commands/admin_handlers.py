@@ -5,7 +5,7 @@ from __future__ import annotations
 from fileserver.model.commands import BeginImport, Checkpoint, EndImport, ImportFile, RemoveUser, ReportDigest, SetUser
 from fileserver.model.contents import size_of
 from fileserver.model.errors import IMPORTING, Invalid, Reason, WrongVersion
-from fileserver.model.files import File, deadline_after, identity_in
+from fileserver.model.files import File, Origin, deadline_after, unfold_origin
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.commands.changes import Changes, Role
@@ -45,7 +45,8 @@ def import_file(command: ImportFile, state: State) -> int:
     gap = 1 if state.cluster_version >= RECENT_IMPORTS_SINCE else SKIPPED_VERSIONS
     if state.unfinished_import is None or not 0 < command.version <= state.version - gap:
         raise Refused(WrongVersion(state.version))
-    identity = identity_in(command.attributes)
+    attributes, origin = unfold_origin(command.attributes)
+    identity = Origin(*origin).identity if origin else 0
     if identity > command.version or state.table.name_of(identity) not in (None, command.name):
         raise Refused(Invalid(Reason.BAD_VERSION))  # Locks rely on no two files ever sharing an identity.
     file = state.table.get(command.name)
@@ -55,11 +56,13 @@ def import_file(command: ImportFile, state: State) -> int:
             deadline_us = state.clock_us + 1
         if not 0 < deadline_us <= state.clock_us:
             content, modified_us = state.sealer.seal(command.content), command.modified_us or state.date_us
-            file = File(command.version, deadline_us, size_of(content), content, command.attributes, modified_us)
+            file = File(command.version, deadline_us, size_of(content), content, attributes, modified_us, origin)
             state.table.put(command.name, file)
     else:
         require_version(file, command.version)
-        state.table.put(command.name, file._replace(attributes=command.attributes or file.attributes))
+        state.table.put(
+            command.name, file._replace(attributes=attributes, origin=origin) if command.attributes else file
+        )
     return command.version
 
 

@@ -30,14 +30,10 @@ from fileserver.model.files import (
     Exptime,
     File,
     Name,
+    PackedOrigin,
     after_edit,
     attributes_bytes,
     deadline_after,
-    identity_of,
-    is_edited,
-    renamed_us_of,
-    with_origin,
-    without_origin,
 )
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.metadata import after_overwrite
@@ -157,14 +153,16 @@ class Changes:
             raise Refused(Invalid(Reason.TOO_MANY_FILES, (BY_PREFIX_FILES_MAX,)))
         return files
 
-    def write(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
+    def write(
+        self, name: Name, content: Content, deadline_us: int, attributes: Attributes, origin: PackedOrigin = ()
+    ) -> File:
         """Create or replace a file, and return it. The attributes must be those that came with this content."""
         old, layout = self.open(name), None
         if type(content) is tuple:
             self.spend(len(content))
             content = self._state.sealer.seal(content)
             layout = Layout.of(content)
-        new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
+        new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us, origin)
         self._add(WRITE, name, old, new, layout)
         return new
 
@@ -178,25 +176,24 @@ class Changes:
 
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Give a file edited content, and return it. Attributes that described the old content are dropped."""
-        return self.write(name, content, deadline_us, self.edited(self._lookup(name), attributes))
+        origin = self._origin_after(self._lookup(name))
+        return self.write(name, content, deadline_us, attributes and after_edit(attributes), origin)
 
-    def edited(self, old: File | None, attributes: Attributes) -> Attributes:
-        """Return the attributes that are still true after an edit of a file, together with its identity."""
-        if is_edited(attributes):  # Counters and logs come here with each change.
-            return attributes if len(attributes) == 1 else (attributes[0], *after_edit(attributes))
+    def _origin_after(self, old: File | None, renamed_us: int = 0) -> PackedOrigin:
+        """Return the origin of a file's next version, after an edit, a rename or a change of attributes."""
         if old is None or self._state.cluster_version < ORIGINS_SINCE:
-            return after_edit(attributes)
-        return with_origin(after_edit(attributes), identity=identity_of(old))
+            return ()
+        return old.identity, renamed_us, *old.origin[2:]
 
     def set_attributes(self, name: Name, file: File, attributes: Attributes) -> File:
         """Give a file other attributes and a new version, and return it."""
-        attributes = with_origin(attributes, identity=identity_of(file), renamed_us=renamed_us_of(file.attributes))
-        new = file._replace(version=self._version + 1, attributes=attributes)
+        origin = self._origin_after(file, file.renamed_us)
+        new = file._replace(version=self._version + 1, attributes=attributes, origin=origin)
         return self._link(name, file, name, new, is_moved=True)
 
     def copy(self, name: Name, file: File, target: Name, attributes: Attributes) -> File:
         """Create or replace a file with the content of another, and return it. It never expires."""
-        copy = File(self._version + 1, 0, file.size, file.content, without_origin(attributes), self._state.date_us)
+        copy = File(self._version + 1, 0, file.size, file.content, attributes, self._state.date_us)
         old = self.open(target)
         if old is not None and old.size == file.size:
             self.spend(0 if target == name else len(pieces_of(file.content)))
@@ -206,11 +203,7 @@ class Changes:
 
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
-        state = self._state
-        _, deadline_us, size, content, attributes, modified_us = file
-        if state.cluster_version >= ORIGINS_SINCE:
-            attributes = with_origin(attributes, identity=identity_of(file), renamed_us=state.date_us)
-        moved = as_file((self._version + 1, deadline_us, size, content, attributes, modified_us))
+        moved = as_file((self._version + 1, *file[1:-1], self._origin_after(file, self._state.date_us)))
         return self._link(name, file, target, moved, is_moved=True)
 
     def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
@@ -230,7 +223,8 @@ class Changes:
             if type(whole) is tuple and (type(content) is tuple or (old and self._known_layout(name, old))):
                 layout = Layout.of(whole)
         size = (old.size if old else 0) + size_of(content)
-        new = File(self._version + 1, deadline_us, size, whole, self.edited(old, attributes), self._state.date_us)
+        attributes, origin = attributes and after_edit(attributes), self._origin_after(old)
+        new = File(self._version + 1, deadline_us, size, whole, attributes, self._state.date_us, origin)
         self._add(APPEND, name, old, new, layout)
         return new
 
@@ -250,7 +244,8 @@ class Changes:
         after = before.spliced(
             start, end, join_all((self._zeros_of(offset - start), content)), self._state.sealer.seal_all
         )
-        new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us)
+        origin = self._origin_after(old)
+        new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us, origin)
         effect = self._add(APPEND if content and offset == old.size else WRITE, name, old, new, after)
         effect.old_layout, effect.edited = before, (start, end)
         return new
@@ -271,7 +266,7 @@ class Changes:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        new = File(old.version, deadline_us, old.size, old.content, attributes, old.modified_us)
+        new = File(old.version, deadline_us, old.size, old.content, attributes, old.modified_us, old.origin)
         effect = self._add(None, name, old, new)
         effect.new_layout = effect.old_layout
 
@@ -315,8 +310,7 @@ class Changes:
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
-        attributes = without_origin(attributes)
-        new = as_file((self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us))
+        new = as_file((self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us, ()))
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
             self.spend(len(new.content))
@@ -357,8 +351,9 @@ class Changes:
     def _add(
         self, kind: EventKind | None, name: Name, old: File | None, new: File | None, layout: Layout | None = None
     ) -> Effect:
-        if new is not None and len(new.attributes) > FEW_ATTRIBUTES:
-            self.spend(_STEPS_PER_ATTRIBUTE * len(new.attributes))
+        # The steps decide results, and release 0.4.0 counts an origin as an attribute.
+        if new is not None and new.attributes and (count := len(new.attributes) + bool(new.origin)) > FEW_ATTRIBUTES:
+            self.spend(_STEPS_PER_ATTRIBUTE * count)
         self._version += kind is not None
         self._overlay[name] = new
         if layout is not None:

@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.events import EventKind
-from fileserver.model.files import File, Name, identity_of, without_times
+from fileserver.model.files import File, Name, without_times
 from fileserver.model.users import Rights
 from fileserver.model.versions import VERSION_4
 from fileserver.store.content.layout import Layout
@@ -131,7 +131,7 @@ class Commit:
             if source and source.is_moved and state.cluster_version >= VERSION_4:
                 if source.name != effect.name:
                     renames[version] = source
-                elif old and new and identity_of(old) == identity_of(new):  # Even an equal copy is a new file.
+                elif old and new and old.identity == new.identity:  # Even an equal copy is a new file.
                     only_times = without_times(old.attributes) == without_times(new.attributes)
                     change = change._replace(is_append=True, only_times=only_times)
             if old and effect.edited:

@@ -12,8 +12,8 @@ from fileserver.model.files import (
     Attributes,
     Exptime,
     File,
+    after_edit,
     attributes_bytes,
-    identity_of,
     merged_attributes,
     tags_checksum,
     with_tags,
@@ -81,7 +81,7 @@ def edit(command: commands.Patch | commands.Truncate, changes: Changes) -> int:
         offset, content, size = command.size, b"", command.size
     if offset < 0 or size > max(command.size_max, file.size):
         raise Refused(TOO_LARGE)
-    attributes = merged(changes.edited(file, file.attributes), command.attributes)
+    attributes = merged(after_edit(file.attributes), command.attributes)
     return changes.edit(command.name, offset, content, size, attributes).version
 
 
@@ -139,7 +139,7 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> int:
 def check_identity(command: commands.CheckIdentity, changes: Changes) -> None:
     """Refuse if another file has taken the name."""
     file = require_version(changes.read(command.name), ANY_VERSION)
-    if identity_of(file) != command.identity:
+    if file.identity != command.identity:
         raise Refused(WrongVersion(file.version))
 
 

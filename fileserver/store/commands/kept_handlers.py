@@ -22,7 +22,7 @@ from fileserver.model.commands import (
     SetRule,
 )
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
-from fileserver.model.files import File, Name, with_origin
+from fileserver.model.files import File, Name, Origin, unfold_origin
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import parse_lifecycle
 from fileserver.model.s3.buckets import is_bucket
@@ -231,7 +231,7 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
         kept.put(row._replace(size=previous.size, content=previous.content))
-        kept.charge_old_name(previous)  # The file has a new identity.
+        kept.charge_old_name(previous.file())  # The file has a new identity.
     else:
         if is_current:
             _replace_unkept(name, None, changes)
@@ -252,8 +252,8 @@ def _replace_unkept(name: Name, file: File | None, changes: Changes) -> int:
     state = changes.state_as(Role.ADMIN, name)
     effect = Effect(WRITE if file else DELETE, state.version + 1, name, state.table.get(name), None)
     if file is not None:
-        attributes = with_origin(file.attributes, renamed_us=state.date_us)
-        effect.new = file._replace(version=effect.version, attributes=attributes)
+        origin = Origin(*file.origin)._replace(identity=0, renamed_us=state.date_us).packed
+        effect.new = file._replace(version=effect.version, origin=origin)
         effect.new_layout, effect.source = Layout.of(file.content), Source(name, file)
     Commit(state, changes.rights, changes.client).apply([effect])
     return effect.version
@@ -287,7 +287,8 @@ def _import_version(command: ImportVersion, state: State) -> None:
         raise Refused(WrongVersion(state.version))
     name, kept = command.name, state.kept
     content = state.sealer.seal(command.content)
-    file = File(command.version, 0, 0, content, command.attributes, command.modified_us)
+    attributes, origin = unfold_origin(command.attributes)
+    file = File(command.version, 0, 0, content, attributes, command.modified_us, origin)
     try:
         row = row_from(name, command.details, file, state.unfinished_import.since_us)
     except ValueError as error:

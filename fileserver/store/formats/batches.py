@@ -62,7 +62,7 @@ from fileserver.model.files import (
     DATE_US_MAX,
     FLAGS_ATTRIBUTE,
     MAX_EXPTIME_SECONDS,
-    ORIGIN_ATTRIBUTE,
+    ORIGIN_KEY,
     Attributes,
     attributes_bytes,
 )
@@ -326,7 +326,7 @@ def _decode_attributes(count: int, read: _Read) -> Sequence[Attributes]:
 def _decode_keys(packed: bytes) -> tuple[str, ...]:
     """Return the keys of a run of puts. Raises ValueError unless they are few, in order, and none is reserved."""
     *keys, rest = map(bytes.decode, packed.split(_END))
-    if rest or len(keys) > FEW_ATTRIBUTES or keys != sorted({*keys} - {ORIGIN_ATTRIBUTE, FLAGS_ATTRIBUTE}):
+    if rest or len(keys) > FEW_ATTRIBUTES or keys != sorted({*keys} - {ORIGIN_KEY, FLAGS_ATTRIBUTE}):
         raise ValueError(f"invalid keys of attributes: {packed!r:.50}")
     return tuple(keys)
 

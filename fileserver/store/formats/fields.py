@@ -30,16 +30,16 @@ from fileserver.model.files import (
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
     NAME_BYTES_MAX,
-    ORIGIN_ATTRIBUTE,
+    ORIGIN_KEY,
     attributes_bytes,
-    without_origin,
+    is_folded_origin,
+    unfold_origin,
 )
 
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
 _TAKE_STAGINGS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
 _match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
-_match_origin: Final = re.compile("[0-9]{1,18} [0-9]{1,19}").fullmatch
 
 
 def _is_int(field: Any) -> bool:
@@ -65,7 +65,7 @@ def are_attributes(field: Any) -> bool:
     keys, texts = zip(*field, strict=True)
     if {*map(type, keys + texts)} != {str} or not all(map(lt, keys, keys[1:])):
         return False
-    if keys[0] == ORIGIN_ATTRIBUTE and not _match_origin(texts[0]):
+    if keys[0] == ORIGIN_KEY and not is_folded_origin(texts[0]):
         return False
     flags = texts[keys.index(FLAGS_ATTRIBUTE)] if FLAGS_ATTRIBUTE in keys else "1"
     return _match_flags(flags) is not None and int(flags) <= FLAGS_MAX
@@ -74,7 +74,7 @@ def are_attributes(field: Any) -> bool:
 def _are_new_attributes(field: Any) -> bool:
     if field == ():
         return True
-    return are_attributes(field) and field[0][0] != ORIGIN_ATTRIBUTE and attributes_bytes(field) <= ATTRIBUTES_BYTES_MAX
+    return are_attributes(field) and field[0][0] != ORIGIN_KEY and attributes_bytes(field) <= ATTRIBUTES_BYTES_MAX
 
 
 _CHECKS: Final[Mapping[object, Callable[[Any], bool]]] = {
@@ -117,7 +117,7 @@ def _restores_origin(command: Command, field: str) -> bool:
     """Return whether a field has valid attributes with an origin, which only an import can set."""
     if field != "attributes" or not isinstance(command, ImportFile | ImportVersion):
         return False
-    return are_attributes(command.attributes) and _are_new_attributes(without_origin(command.attributes))
+    return are_attributes(command.attributes) and _are_new_attributes(unfold_origin(command.attributes)[0])
 
 
 def _check_staging(proposal: Proposal, number: int, sizes: tuple[int, ...]) -> None:

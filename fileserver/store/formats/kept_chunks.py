@@ -18,7 +18,7 @@ from typing import Any, Final
 import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, content_of, group_up_to, pieces_of
-from fileserver.model.files import attributes_bytes
+from fileserver.model.files import attributes_bytes, fold_origin, unfold_origin
 from fileserver.model.names import path_of
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.formats.fields import are_attributes
@@ -76,8 +76,8 @@ class KeptSnapshot:
                 yield from piece_chunks(pieces_of(content), writer)
             rows.append(row)
             size += _ROW_BYTES + len(row.name) + (len(content) if type(content) is bytes else 0)
-            if row.attributes:
-                size += attributes_bytes(row.attributes) + _ATTRIBUTE_BYTES * len(row.attributes)
+            if row.attributes or row.origin:
+                size += attributes_bytes(row.attributes) + _ATTRIBUTE_BYTES * (len(row.attributes) + bool(row.origin))
         if rows:
             yield from _row_chunks(rows, writer)
         self.close()
@@ -90,8 +90,11 @@ def _row_chunks(rows: Sequence[Row], writer: PieceWriter) -> Iterator[bytes]:
     if ropes := [each for each in contents if type(each) is tuple]:
         yield cbor2.dumps((PLAIN, *encode_plain(ropes)))
     encoded = writer.encode(IN_PLAIN if type(each) is tuple else each for each in contents)
-    pairs = zip(rows, encoded, strict=True)
-    yield cbor2.dumps((ROWS, *((*row[:_CONTENT_AT], content, row.client, *row.attributes) for row, content in pairs)))
+    arrays = (
+        (*row[:_CONTENT_AT], content, row.client, *fold_origin(row.attributes, row.origin))
+        for row, content in zip(rows, encoded, strict=True)
+    )
+    yield cbor2.dumps((ROWS, *arrays))
 
 
 class KeptReader:
@@ -131,11 +134,12 @@ class KeptReader:
         attributes = tuple(map(tuple, pairs))
         if not are_attributes(attributes) or type(content) not in (bytes, tuple):
             raise BadSnapshot("the attributes or the content of a kept version are invalid")
+        attributes, origin = unfold_origin(attributes)
         if len(attributes) <= FEW_ATTRIBUTES:
             attributes = tuple(map(shared_attribute, attributes))
         name = last.name if fields[0] == last.name else fields[0]
         shared = self._reader.share_attributes(attributes), last.client if client == last.client else client
-        row = self._last = Row._make((name, *fields[1:_CONTENT_AT], content, *shared))
+        row = self._last = Row._make((name, *fields[1:_CONTENT_AT], content, *shared, origin))
         if {type(name), type(client)} != {bytes} or {*map(type, row[1:_CONTENT_AT])} != {int} or not is_complete(row):
             raise BadSnapshot("a field of a kept version is invalid")
         if max(map(abs, row.numbers)) >> 63:

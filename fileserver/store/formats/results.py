@@ -97,7 +97,7 @@ def encode_result(result: Result) -> Any:
     match result:
         case int():
             return result
-        case File(version, deadline_us, size, content, attributes, _):
+        case File(version, deadline_us, size, content, attributes):
             has_content = size <= CONTENT_BYTES_MAX and type(content) is bytes and len(content) == size
             return (version, deadline_us, size, content if has_content else None), flags_of(attributes)
         case Aborted(error, position):

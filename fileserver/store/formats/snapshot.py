@@ -25,7 +25,7 @@ import cbor2
 
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
-from fileserver.model.files import Attributes, File, with_flags
+from fileserver.model.files import Attributes, File, unfold_origin, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
@@ -80,6 +80,7 @@ from fileserver.store.formats.snapshot_chunks import (
 )
 from fileserver.store.state import State
 from fileserver.store.tables.date_table import DateTable
+from fileserver.store.tables.files.stored_file import as_file
 from fileserver.store.tables.imports import Import
 from fileserver.store.tables.staging_table import StagedContent
 
@@ -204,7 +205,7 @@ def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterat
 def _one_group(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:
     """Encode the files that share a chunk, after their plain ropes."""
     names, stored = zip(*files, strict=True)
-    versions, deadlines, _, contents, _, dates = zip(*stored, strict=True)
+    versions, deadlines, _, contents, _, dates, _ = zip(*stored, strict=True)
     if type(contents[0]) is tuple and not writer.is_plain(contents[0]):
         contents = IN_PIECES, *contents[1:]
     if tuple in map(type, contents):
@@ -411,9 +412,11 @@ class StoreRestore:
     def _load_attributes(self, name: bytes, attributes: Attributes) -> None:
         if not attributes or not are_attributes(attributes):
             raise BadSnapshot(f"a file's attributes are invalid: {attributes!r:.50}")
-        if (file := self._state.table.get(name)) and file.attributes:
+        file = as_file(self._state.table.files[name])
+        if file.attributes or file.origin:
             raise BadSnapshot("a file has attributes twice")
-        self._state.table.load_attributes(name, self._reader.share_attributes(attributes))
+        attributes, origin = unfold_origin(attributes)
+        self._state.table.put(name, file._replace(attributes=self._reader.share_attributes(attributes), origin=origin))
 
     def _read_rules(self, fields: list[Any]) -> None:
         self._kept.read_rules(*fields)

@@ -29,7 +29,7 @@ Theory of operation
                     the numbers of the `DateTable`
     ``FLAGGED``     names of earlier files whose only attribute is memcached's flags (array), flags (column)
     ``ATTRIBUTES``  for each earlier file with other attributes an array of its name and ``[key, value]`` pairs; since
-                    cluster version 2
+                    cluster version 2. The first pair may be its origin (`fold_origin`)
     ``LEASES``      for each lease an array of its word, user and deadline; since cluster version 3
     ``CLAIMS``      for each claim of these leases an array of identity, lease, name, encoded spans, and whether it is
                     an orphan and wanted
@@ -52,7 +52,7 @@ from typing import Any, Final, TypeAlias
 import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, Rope, pieces_of
-from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of, fold_origin
 from fileserver.model.multipart import MultipartUpload
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
@@ -130,16 +130,19 @@ def encode_files(
 
 
 def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
-    """Encode the attributes of some hundred files."""
+    """Encode the attributes and origins of some hundred files."""
     flagged: dict[bytes, int] = {}
     items: list[Sequence[Any]] = []
     count = size_bytes = 0
     for name, file in files:
-        if len(file.attributes) == 1 and len(name) <= SHORT_NAME_BYTES_MAX and (flags := flags_of(file.attributes)):
+        if not (file.attributes or file.origin):
+            continue
+        pairs = fold_origin(file.attributes, file.origin)
+        if len(pairs) == 1 and len(name) <= SHORT_NAME_BYTES_MAX and (flags := flags_of(pairs)):
             flagged[name] = flags
-        elif file.attributes:
-            items.append((name, *file.attributes))
-            count += len(file.attributes)
+        else:
+            items.append((name, *pairs))
+            count += len(pairs)
             size_bytes += len(name) + attributes_bytes(file.attributes)
             if count >= _ATTRIBUTES_PER_CHUNK or size_bytes >= _ATTRIBUTE_BYTES_PER_CHUNK:
                 yield cbor2.dumps((ATTRIBUTES, *items))

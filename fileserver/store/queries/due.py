@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.commands import RemoveDue
-from fileserver.model.files import File, Name, renamed_us_of
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry
 from fileserver.model.multipart import MultipartUpload
@@ -49,7 +49,7 @@ class Due:
 
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
-        created_us = max(file.modified_us or self._state.first_date_us, renamed_us_of(file.attributes))
+        created_us = max(file.modified_us or self._state.first_date_us, file.renamed_us)
         created_us = max(self._state.dates.at_latest_us(created_us), self._restored_us(name))
         expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), _key_of(name), file.size, created_us)
         return expiry is not None and expiry[0] <= self.date_us

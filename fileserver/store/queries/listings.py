@@ -11,7 +11,7 @@ from operator import itemgetter
 from typing import Final
 
 from fileserver.model.events import EventKind
-from fileserver.model.files import FOLDER, File, Name, renamed_us_of
+from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, Version, VersionKind
 from fileserver.model.names import path_of, path_ranges
 from fileserver.model.queries import ListAllVersions
@@ -29,13 +29,11 @@ def _version_of(row: Row, current: File | None = None) -> Version:
     """Describe a row. ``current`` is the file if the row is current."""
     kind, file = VersionKind.CURRENT, current
     if file is None:
-        kind, date_us = (
-            (VersionKind.KEPT, row.modified_us) if row.flags & KEPT else (VersionKind.TOMBSTONE, row.since_us)
-        )
-        file = File(row.version, 0, row.size, b"", row.attributes, date_us)
-    is_null, renamed_us = bool(row.flags & NULL), renamed_us_of(file.attributes)
-    dates = row.until_us, 0, renamed_us, row.since_us if row.since_us > file.modified_us else 0
-    return Version(row.name, kind, file, row.id, row.client, is_null, not row.until, *dates)
+        kind, file = VersionKind.KEPT, row.file()
+        if not row.flags & KEPT:
+            kind, file = VersionKind.MARKER, file._replace(modified_us=row.since_us)
+    dates = row.until_us, 0, row.since_us if row.since_us > file.modified_us else 0
+    return Version(row.name, kind, file, row.id, row.client, bool(row.flags & NULL), not row.until, *dates)
 
 
 def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -> Iterator[Version]:

@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.errors import Gone, Invalid, Reason
-from fileserver.model.files import FOLDER, File, Name, without_origin
+from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
 from fileserver.model.names import path_of, path_ranges
 from fileserver.store.state import State
@@ -111,8 +111,8 @@ class Past:
             return None  # Another version was current for a while.
         if row.flags & CURRENT:
             return current._replace(version=version) if current and current.version == row.version else None
-        content = kept.file_of(row).content if with_content else b""
-        return File(version, 0, row.size, content, row.attributes, row.modified_us)
+        file = kept.file_of(row) if with_content else row.file()
+        return file if version == file.version else file._replace(version=version)
 
     def _row_at(self, name: Name, at: int) -> Row | None:
         """Return the last row that has begun at a version. The rest of that transaction has higher ids."""
@@ -196,5 +196,4 @@ def is_same(left: File | None, right: File | None) -> bool:
     """Return whether two files have the same content and attributes, as far as that shows without reading blobs."""
     if left is None or right is None:
         return left is right
-    same_attributes = without_origin(left.attributes) == without_origin(right.attributes)
-    return same_attributes and left.size == right.size and left.content == right.content
+    return left.attributes == right.attributes and left.size == right.size and left.content == right.content

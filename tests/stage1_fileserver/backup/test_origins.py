@@ -35,15 +35,17 @@ def test_files_keep_their_identities_and_the_dates_of_their_renames(size):
 @pytest.mark.parametrize(
     ("cluster_version", "details", "request_line"),
     [
-        (4, b"5 1 0", b"import-file b 3 0"),  # Another file has this identity.
-        (4, b"5 4 0", b"import-file b 3 0"),
-        (4, b"0 3 0", b"write b 0"),
-        (3, b"5 3 0", b"import-file b 4 0"),
+        (4, b"5 1,0", b"import-file b 3 0"),  # Another file has this identity.
+        (4, b"5 4,0", b"import-file b 3 0"),
+        (4, b"5 3,0,0,0,0,0", b"import-file b 3 0"),
+        (4, b"5 3,%d" % 10**18, b"import-file b 3 0"),
+        (4, b"0 3,0", b"write b 0"),
+        (3, b"5 3,0", b"import-file b 4 0"),
     ],
 )
 def test_an_impossible_identity_is_refused(cluster_version, details, request_line):
     client = fake_backend.Client(fake_backend.Server(cluster_version=cluster_version))
-    client.asks(b"import backup 5\r\nattributes 2 5 1 7\r\n{}\r\nimport-file a 2 0\r\n\r\n")
+    client.asks(b"import backup 5\r\nattributes 2 5 1,7\r\n{}\r\nimport-file a 2 0\r\n\r\n")
     assert client.asks(b"attributes 2 %b\r\n{}\r\n%b\r\n\r\n" % (details, request_line)).startswith(b"ERR_CMD_ERR")
 
 

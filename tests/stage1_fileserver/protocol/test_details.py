@@ -8,16 +8,9 @@ import pytest
 
 from fileserver.model.answers import Details
 from fileserver.model.commands import Proposal, Write
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, is_changed_since
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, Origin, is_changed_since
 from fileserver.model.queries import Read
-from fileserver.protocol.details import (
-    JSON_BYTES_MAX,
-    date_of,
-    encode_entry,
-    format_date,
-    parse_entry,
-    parse_renamed_us,
-)
+from fileserver.protocol.details import JSON_BYTES_MAX, date_of, encode_entry, format_date, parse_entry
 from fileserver.protocol.parser import RequestParser
 from tests.stage1_fileserver.protocol.test_parser import parse, whys
 
@@ -96,14 +89,14 @@ def test_an_entry_is_one_line_by_any_definition() -> None:
 
 def test_the_date_of_a_rename_decides_conditions() -> None:
     file = File(3, 0, 0, b"", modified_us=10_500_000)
-    line = encode_entry(b"a", file, 0, 20_000_000)
-    details = Details(*parse_entry(line), 0, parse_renamed_us(line))
+    line = encode_entry(b"a", file._replace(origin=Origin(renamed_us=20_000_000).packed), 0)
+    details = Details(*parse_entry(line), 0)
     renamed_us = details.renamed_us_of(file)
     changed = [seconds for seconds in (9, 10, 11, 19, 20) if is_changed_since(seconds, file.modified_us, renamed_us)]
     assert changed == [9, 11, 19]
     assert is_changed_since(21, file.modified_us, details.renamed_us_of(file._replace(version=2)))
-    with pytest.raises(ValueError, match="not the date of a rename"):
-        parse_renamed_us(b'{"renamed": 5}')
+    with pytest.raises(ValueError, match="not the description of a file"):
+        parse_entry(line.replace(b'"renamed":', b'"renamed": 5, "other":'))
 
 
 def test_a_date_and_its_text_agree():

@@ -54,9 +54,9 @@ KINDS = st.sampled_from(EventKind)
 CUTS = st.lists(st.integers(0, 200), max_size=10) | st.just(range(200))
 ZERO, EMPTY = st.just(0), st.just(b"")
 
-BARE_FILES = st.builds(File, NUMBERS, TIMES, NUMBERS, EMPTY, st.just(()), ZERO)
+BARE_FILES = st.builds(File, NUMBERS, TIMES, NUMBERS, EMPTY, st.just(()), ZERO, st.just(()))
 FILES = CONTENT.flatmap(
-    lambda data: st.builds(File, NUMBERS, TIMES, st.just(len(data)), st.just(data), st.just(()), ZERO)
+    lambda data: st.builds(File, NUMBERS, TIMES, st.just(len(data)), st.just(data), st.just(()), ZERO, st.just(()))
 )
 FLAGGED_FILES = st.builds(
     lambda file, flags: file._replace(attributes=with_flags(flags)), FILES, st.integers(0, FLAGS_MAX)

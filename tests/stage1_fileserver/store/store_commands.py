@@ -35,7 +35,7 @@ from fileserver.model.commands import (
     content_in,
 )
 from fileserver.model.contents import Content, bytes_of, size_of
-from fileserver.model.files import Attributes, with_flags, with_origin
+from fileserver.model.files import Origin, PackedOrigin, with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -178,9 +178,9 @@ def restored(chunks: Iterable[bytes], cluster_version: int = SUPPORTED_VERSION) 
     return store
 
 
-def made_by(version: int, attributes: Attributes = ()) -> Attributes:
-    """Return the attributes of a file that has been edited since this version made it."""
-    return with_origin(attributes, identity=version)
+def made_by(version: int) -> PackedOrigin:
+    """Return the origin of a file that has been edited since this version made it."""
+    return Origin(version).packed
 
 
 def joined(content: Content) -> bytes:

@@ -22,7 +22,6 @@ from tests.stage1_fileserver.store.store_commands import (
     copy,
     delete,
     import_file,
-    made_by,
     new_store,
     propose,
     rename,
@@ -42,10 +41,10 @@ ALL = (("checksum-md5", "0"), *MODE, ("mtime", "1"))
     [
         (write(b"a"), 9, ()),
         (cas(b"a", 1), 9, ()),
-        (append(b"a", b"2"), 9, made_by(1, MODE)),
-        (propose(Extend(b"a", b"2", ANY_VERSION, 9)), 9, made_by(1, MODE)),
-        (propose(Prepend(b"a", b"2", ANY_VERSION, 9)), 9, made_by(1, MODE)),
-        (propose(Increment(b"a", b"1", ANY_VERSION)), 9, made_by(1, MODE)),
+        (append(b"a", b"2"), 9, MODE),
+        (propose(Extend(b"a", b"2", ANY_VERSION, 9)), 9, MODE),
+        (propose(Prepend(b"a", b"2", ANY_VERSION, 9)), 9, MODE),
+        (propose(Increment(b"a", b"1", ANY_VERSION)), 9, MODE),
         (touch(b"a", 60), 5, ALL),
     ],
 )

@@ -40,7 +40,6 @@ from tests.stage1_fileserver.store.store_commands import (
     copy,
     delete,
     joined,
-    made_by,
     new_store,
     part,
     propose,
@@ -111,7 +110,8 @@ def kept_contents(store: Store) -> dict[int, bytes]:
 def test_an_edit_keeps_the_rest_of_the_file(edit, content, kind):
     store, attributes = new_store(), (("checksum-md5", "0"), ("mode", "0600"), ("mtime", "1"))
     assert run(store, propose(Write(NAME, b"hello", 9, attributes)), edit) == [1, 2]
-    assert store.lookup(NAME)[1:5] == (9 * SECOND_US, len(content), content, made_by(1, attributes[1:2]))
+    assert store.lookup(NAME)[1:5] == (9 * SECOND_US, len(content), content, attributes[1:2])
+    assert store.lookup(NAME).identity == 1
     assert [event.kind for event in store.history.changes(2, 3)] == [kind]
     assert (store.history.content(1), store.history.content(2)) == (b"hello", content)
 

@@ -17,14 +17,7 @@ from fileserver.model.commands import (
     Proposal,
     Write,
 )
-from fileserver.model.errors import (
-    NOT_FOUND,
-    STAGING_LOST,
-    TOO_LARGE,
-    Invalid,
-    Reason,
-    WrongVersion,
-)
+from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, flags_of, with_flags
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
@@ -68,7 +61,8 @@ def test_flags_need_a_write_that_was_executed() -> None:
 def test_changing_flags_keeps_other_attributes(command: Extend | Prepend | Fetch, flags: int) -> None:
     store, others = new_store(), (("content-type", "text/plain"),)
     run(store, propose(Write(b"a", b"", attributes=with_flags(0b0110, others))), propose(command))
-    assert store.lookup(b"a").attributes == made_by(0 if isinstance(command, Fetch) else 1, with_flags(flags, others))
+    assert store.lookup(b"a").attributes == with_flags(flags, others)
+    assert store.lookup(b"a").origin == made_by(0 if isinstance(command, Fetch) else 1)
 
 
 @pytest.mark.parametrize("command", [write(b"a", b"2"), write(b"a", b"2", exptime=9), cas(b"a", 1, b"2")])
@@ -83,7 +77,7 @@ def test_appends_and_touches_keep_flags() -> None:
     store = new_store()
     run(store, write(b"a", b"1", flags=7))
     run(store, append(b"a", b"2"), touch(b"a", 5), propose(Prepend(b"a", b"0", ANY_VERSION, 9)), add(b"a", b"+1"))
-    assert store.lookup(b"a") == File(4, 5 * SECOND_US, 2, b"13", made_by(1, with_flags(7)))
+    assert store.lookup(b"a") == File(4, 5 * SECOND_US, 2, b"13", with_flags(7), origin=made_by(1))
 
 
 def test_flags_go_with_their_file() -> None:
@@ -129,7 +123,7 @@ def test_snapshots_have_the_flags_of_their_moment() -> None:
 def test_numbers_are_added_to(before: bytes, difference: bytes, after: bytes) -> None:
     store = new_store()
     run(store, write(b"n", before, flags=3))
-    assert run(store, add(b"n", difference)) == [File(2, 0, len(after), after, made_by(1, with_flags(3)))]
+    assert run(store, add(b"n", difference)) == [File(2, 0, len(after), after, with_flags(3), origin=made_by(1))]
 
 
 @pytest.mark.parametrize("content", [b"", b"x", b"-1", b"1.5", b"1" * 21, b"18446744073709551616", b"1\n"])
@@ -161,7 +155,7 @@ def test_only_existing_files_are_extended() -> None:
     )
     version, too_large, missing = WrongVersion(3), TOO_LARGE, NOT_FOUND
     assert extended == [2, 3, version, too_large, too_large, missing, missing]
-    assert store.lookup(b"a") == File(3, 9 * SECOND_US, 4, b"abcd", made_by(1))
+    assert store.lookup(b"a") == File(3, 9 * SECOND_US, 4, b"abcd", origin=made_by(1))
 
 
 @pytest.mark.parametrize("command", [Extend, Prepend])

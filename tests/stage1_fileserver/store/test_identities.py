@@ -27,14 +27,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
-from fileserver.model.files import (
-    ATTRIBUTES_BYTES_MAX,
-    Attributes,
-    identity_of,
-    renamed_us_of,
-    with_flags,
-    without_origin,
-)
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, Attributes, with_flags
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
@@ -70,11 +63,11 @@ def check_identity(name: bytes, identity: int) -> Proposal:
 
 
 def identities(store: Store) -> dict[bytes, int]:
-    return {name: identity_of(store.lookup(name)) for name in store.table.files}
+    return {name: store.lookup(name).identity for name in store.table.files}
 
 
 def visible(store: Store, name: bytes) -> Attributes:
-    return without_origin(store.lookup(name).attributes)
+    return store.lookup(name).attributes
 
 
 EDITS = {
@@ -116,7 +109,7 @@ def test_edits_keep_the_identity(edit: str) -> None:
 def test_other_changes_make_a_new_file(proposal: Proposal) -> None:
     store = new_store()
     run(store, KEEP, write(b"a"), write(b"b", b"12"), append(b"a", b"1"), append(b"a", b"2"), date_us=7)
-    assert [identity_of(Past(store).version(b"a", version)) for version in (1, 3)] == [1, 1]
+    assert [Past(store).version(b"a", version).identity for version in (1, 3)] == [1, 1]
     run(store, proposal, date_us=8)
     assert identities(store) == {b"a": store.version, b"b": 2}
     assert store.table.name_of(1, b"a") is None
@@ -125,7 +118,7 @@ def test_other_changes_make_a_new_file(proposal: Proposal) -> None:
 def test_a_file_that_was_only_written_is_found_by_its_name() -> None:
     store = new_store()
     run(store, write(b"a"), write(b"b"))
-    assert store.lookup(b"a").attributes == ()
+    assert store.lookup(b"a").origin == ()
     assert [store.table.name_of(1, *names) for names in ((), (b"b",), (b"none", b"a"))] == [None, None, b"a"]
 
 
@@ -157,7 +150,7 @@ def test_a_transaction_can_require_the_same_file() -> None:
 def test_files_get_lasting_identities_only_with_the_upgrade() -> None:
     store = new_store(cluster_version=2)
     run(store, write(b"a", b"1"), append(b"a", b"2"), propose(Increment(b"a", b"+1")), rename(b"a", b"b"), date_us=7)
-    assert store.lookup(b"b").attributes == ()
+    assert store.lookup(b"b").origin == ()
     store.upgrade(3)
     run(store, append(b"b", b"x"))
     assert identities(store) == {b"b": 4}
@@ -179,7 +172,7 @@ def test_setting_attributes_changes_nothing_else() -> None:
     after = store.lookup(b"a")
     assert after._replace(attributes=()) == before._replace(version=4, attributes=())
     assert visible(store, b"a") == (*kept, ("owner", "2"), ("z", "new"))
-    assert renamed_us_of(after.attributes) == 6
+    assert after.renamed_us == 6
     assert [event.kind for event in store.history.changes(4, 5)] == [EventKind.WRITE]
     assert joined(store.history.content(4)) == b"content"
     run(store, clock_us=9 * SECOND_US)

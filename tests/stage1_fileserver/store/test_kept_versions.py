@@ -31,17 +31,8 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES, as_content
-from fileserver.model.errors import (
-    DENIED,
-    NOT_FOUND,
-    OVER_QUOTA,
-    OVER_QUOTA_KEPT,
-    Gone,
-    Invalid,
-    Reason,
-    WrongVersion,
-)
-from fileserver.model.files import FOLDER, VERSION_MAX, File, without_origin
+from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Gone, Invalid, Reason, WrongVersion
+from fileserver.model.files import FOLDER, VERSION_MAX, File
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.names import path_of
@@ -138,7 +129,7 @@ def imports_of(store: Store) -> list[Proposal]:
         for dumped, file in files:
             name, details = dumped.split(SEPARATOR)
             content = as_content(joined(file.content))
-            proposals.append(propose(ImportVersion(name, content, file.version, details, *file[4:])))
+            proposals.append(propose(ImportVersion(name, content, file.version, details, *file[4:6])))
     return proposals
 
 
@@ -598,7 +589,7 @@ def test_a_damaged_snapshot_is_refused(store, kind, damage):
 
 def test_a_backup_has_the_versions_and_the_past(varied):
     new = from_backup(varied)
-    assert rows_of(new) == [row._replace(attributes=without_origin(row.attributes)) for row in rows_of(varied)]
+    assert rows_of(new) == [row._replace(origin=()) for row in rows_of(varied)]
     assert [state_at(new, b"s/", at) for at in (0, 1, 7)] == [state_at(varied, b"s/", at) for at in (0, 1, 7)]
 
 

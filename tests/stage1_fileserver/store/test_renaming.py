@@ -7,7 +7,7 @@ import pytest
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, Aborted, Copy, Proposal, RenameAll, Write
 from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
-from fileserver.model.files import PATH_BYTES_MAX, with_origin
+from fileserver.model.files import PATH_BYTES_MAX, Origin
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     by,
@@ -55,9 +55,7 @@ def test_a_copy_shares_the_content_has_a_new_date_and_never_expires(store: Store
 def test_a_rename_keeps_all_but_the_version_and_is_one_instant(store: Store) -> None:
     original = store.lookup(b"a/1")
     assert run(store, rename(b"a/1", b"ab"), date_us=9) == [4]
-    assert store.lookup(b"ab") == original._replace(
-        version=4, attributes=with_origin(original.attributes, identity=original.version, renamed_us=9)
-    )
+    assert store.lookup(b"ab") == original._replace(version=4, origin=Origin(original.version, renamed_us=9).packed)
     events = [(event.kind, event.name) for event in store.history.changes(4, 9)]
     assert events == [(EventKind.WRITE, b"ab"), (EventKind.DELETE, b"a/1")]
     assert store.history.transactions.end_of(4) == 5

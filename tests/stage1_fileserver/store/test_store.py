@@ -7,18 +7,9 @@ from io import BytesIO
 import cbor2
 import pytest
 
-from fileserver.model.commands import (
-    Aborted,
-    CopyStaging,
-    Proposal,
-)
+from fileserver.model.commands import Aborted, CopyStaging, Proposal
 from fileserver.model.contents import PIECE_BYTES, bytes_of, loaded_pieces
-from fileserver.model.errors import (
-    NOT_FOUND,
-    STAGING_LOST,
-    TOO_LARGE,
-    WrongVersion,
-)
+from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, WrongVersion
 from fileserver.model.files import File
 from fileserver.store.formats.batches import BadBatch
 from fileserver.store.formats.snapshot_chunks import STAGING
@@ -153,7 +144,7 @@ class TestDelete:
 class TestAppend:
     def test_creates_and_adds(self, store: Store) -> None:
         assert run(store, append(b"x", b"one"), append(b"x", b"two"), append(b"x", b"")) == [1, 2, 3]
-        assert store.lookup(b"x") == File(3, 0, 6, b"onetwo", made_by(1))
+        assert store.lookup(b"x") == File(3, 0, 6, b"onetwo", origin=made_by(1))
         assert store.bytes == 6
 
     def test_up_to_the_limit_and_not_beyond(self, store: Store) -> None:
@@ -259,7 +250,7 @@ class TestTransactions:
     def test_commands_see_the_changes_before_them(self, store: Store) -> None:
         commands = write(b"x", b"1"), check(b"x", 1), append(b"x", b"2"), touch(b"x", 5), cas(b"y", 0), delete(b"y", 3)
         assert run(store, together(*commands, check(b"y", 0))) == [4]
-        assert store.view().next_slice(9) == [(b"x", File(2, 5 * SECOND_US, 2, b"12", made_by(1)))]
+        assert store.view().next_slice(9) == [(b"x", File(2, 5 * SECOND_US, 2, b"12", origin=made_by(1)))]
         assert [event.kind.name for event in store.history.changes(1, 5)] == ["WRITE", "APPEND", "WRITE", "DELETE"]
 
     def test_the_first_refusal_is_the_result_and_nothing_changes(self, store: Store) -> None:

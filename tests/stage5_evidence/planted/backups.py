@@ -9,7 +9,6 @@ import attrs
 
 from fileserver.backup import restoring
 from fileserver.model.settings import ClusterSettings
-from fileserver.protocol import replies
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _KEEPING = "keepers=2 users=0 watchers=0 clients=2 think-us=200000 faults=none servers=1"
@@ -31,8 +30,8 @@ class BackupLacksIdentities(BuggyServer):
     conditions = _KEEPING
 
     def patched(self) -> AbstractContextManager[object]:
-        """Leave them out of the dump."""
-        return patch.object(replies, "has_origin", lambda _attributes: False)
+        """Leave them out of the imports."""
+        return patch.object(restoring, "fold_origin", lambda attributes, _origin: attributes)
 
 
 class RestoreForgetsGaps(BuggyServer):

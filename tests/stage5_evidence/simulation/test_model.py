@@ -104,7 +104,7 @@ def assert_same(model: FilesModel, store: Store) -> None:
         record = store.lookup(name)
         assert record is not None
         assert (record.version, record.deadline_us) == (state.version, state.deadline_us)
-        assert (record.content, record.attributes) == (state.content, state.stored_attributes)
+        assert (record.content, record.attributes, record.origin) == (state.content, *state.details)
         assert record.modified_us == state.modified_us
 
 

@@ -15,7 +15,6 @@ from typing import Final
 from fileserver.client import Client, ClientError
 from fileserver.client.session import run, versions_in
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
-from fileserver.model.files import identity_of
 from fileserver.model.keeping.kept import Version
 from fileserver.model.queries import ListAllVersions
 
@@ -25,9 +24,9 @@ _SEARCHED_MAX: Final = 5000
 
 def last_rename(versions: Sequence[Version]) -> Version | None:
     """Return the version that the last rename made, from a list with the newest first."""
-    renamed = [each for each in versions if each.renamed_us and each.id == each.file.version]
+    renamed = [each for each in versions if each.file.renamed_us and each.id == each.file.version]
     # Edits keep the date of the rename.
-    return next((each for each in reversed(renamed) if each.renamed_us == renamed[0].renamed_us), None)
+    return next((each for each in reversed(renamed) if each.file.renamed_us == renamed[0].file.renamed_us), None)
 
 
 def former_name(client: Client, renamed: Version) -> bytes | None:
@@ -39,12 +38,12 @@ def former_name(client: Client, renamed: Version) -> bytes | None:
 
 def _among_kept(client: Client, renamed: Version) -> bytes | None:
     """Search the file's folder, and then ever wider folders."""
-    folder, wanted = renamed.name, (identity_of(renamed.file), renamed.renamed_us)
+    folder, wanted = renamed.name, (renamed.file.identity, renamed.file.renamed_us)
     while folder:
         folder = folder[: folder.rfind(b"/", 0, -1) + 1]
         listed = versions_in(run(client.session.call(ListAllVersions(_SEARCHED_MAX, prefix=folder))))
         for each in listed:
-            if each.id < renamed.id and (identity_of(each.file), each.replaced_us) == wanted:
+            if each.id < renamed.id and (each.file.identity, each.replaced_us) == wanted:
                 return each.name
         if len(listed) == _SEARCHED_MAX:
             break

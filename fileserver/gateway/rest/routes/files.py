@@ -134,7 +134,7 @@ async def look(request: Request, upstream: Upstream, name: bytes, *, may_create:
     if (details := await (upstream.lookup(name) if may_create else upstream.ask(Info(name), Details))) is None:
         return Before(None, 0, required_version(conditions, None))
     if conditions.has_dates:
-        conditions = attrs.evolve(conditions, renamed_us=details.renamed_us)
+        conditions = attrs.evolve(conditions, renamed_us=details.file.renamed_us)
     file = details.file
     return Before(file.version, file.size, required_version(conditions, file), file.attributes)
 

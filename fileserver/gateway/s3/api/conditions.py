@@ -77,7 +77,7 @@ class Conditions(http.Conditions):
         if not self.has_dates:
             return self
         if version is not None:
-            return attrs.evolve(self, renamed_us=version.renamed_us)
+            return attrs.evolve(self, renamed_us=version.file.renamed_us)
         details = await call.sender.upstream.lookup(name)  # The object may just have been deleted.
         return attrs.evolve(self, renamed_us=DATE_US_MAX if details is None else details.renamed_us_of(file))
 

@@ -12,7 +12,7 @@ from math import inf
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.blobs import Blob, BlobId, BlobIds
 from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
-from fileserver.model.files import File, identity_in
+from fileserver.model.files import File
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import EDITED, KEPT, Row
 
@@ -44,9 +44,8 @@ def _is_charged_later(row: Row, store: Store) -> bool:
     """Return whether a version is free because its file lives on under another name."""
     if row.charged_bytes or not row.content:
         return False
-    identity = identity_in(row.attributes) or row.version
-    others: list[File | Row] = [*filter(None, map(store.lookup, store.table.files)), *store.kept.index.all_rows()]
-    return any(it.version > row.version and identity_in(it.attributes) == identity for it in others)
+    others = [*filter(None, map(store.lookup, store.table.files)), *map(Row.file, store.kept.index.all_rows())]
+    return any(it.version > row.version and it.identity == row.file().identity for it in others)
 
 
 def check_quotas(server_id: int, store: Store) -> None:

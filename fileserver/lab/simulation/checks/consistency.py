@@ -31,14 +31,7 @@ from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
 from fileserver.lab.simulation.checks.leases import LeasesModel
-from fileserver.lab.simulation.checks.model import (
-    NEVER_WAS,
-    Applied,
-    FilesModel,
-    Outcome,
-    UploadState,
-    batch_in,
-)
+from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, Outcome, UploadState, batch_in
 from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,
     CACHED,
@@ -487,8 +480,8 @@ class ConsistencyChecker:
             record = store.lookup(name)
             if record is None or (record.version, record.deadline_us) != (state.version, state.deadline_us):
                 raise Violation(f"server {server_id} has {record} for {name!r}, and it should be {state}")
-            if record.attributes != state.stored_attributes:
-                raise Violation(f"server {server_id} has other flags or attributes for {name!r}: {record.attributes}")
+            if (record.attributes, record.origin) != state.details:
+                raise Violation(f"server {server_id} has other attributes or another origin for {name!r}: {record}")
             if store.dated(record).modified_us != (state.modified_us or self.model.first_date_us):
                 raise Violation(f"server {server_id} has another date for {name!r}: {record.modified_us}")
             if self.blob_bytes.of(record.content) != state.content:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from fileserver.model.files import Attributes, with_flags, with_origin
+from fileserver.model.files import Attributes, Origin, PackedOrigin, with_flags
 
 
 @attrs.frozen(slots=True)
@@ -32,10 +32,9 @@ class FileState:
         return self.made_by or self.version
 
     @property
-    def stored_attributes(self) -> Attributes:
-        """The attributes together with those that servers set."""
-        attributes = with_flags(self.flags, self.attributes)
-        return with_origin(attributes, identity=self.made_by, renamed_us=self.renamed_us)
+    def details(self) -> tuple[Attributes, PackedOrigin]:
+        """The attributes and the origin, as the store has them."""
+        return with_flags(self.flags, self.attributes), Origin(self.made_by, self.renamed_us).packed
 
     @property
     def seconds_left(self) -> int:

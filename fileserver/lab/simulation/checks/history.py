@@ -217,7 +217,7 @@ class HistoryChecker:
             name, left = model.changes[version].name, model.changes[version].left
             if by < history.next_version and (file := history.file(version) or history.replaced_file(name, version)):
                 file = history.with_details(name, file)
-                if (file.modified_us, file.attributes) != (left.modified_us, left.stored_attributes):
+                if (file.modified_us, file.attributes) != (left.modified_us, left.details[0]):
                     raise Violation(f"server {server_id} remembers other attributes or dates of version {version}")
 
     # Called as clients get replies

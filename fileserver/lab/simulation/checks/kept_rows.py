@@ -60,11 +60,11 @@ def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
     if kind is not VersionKind.KEPT:
         return row.name, kind, *numbers
     file = store.kept.file_of(row)
-    return row.name, kind, *numbers, file.modified_us, file.attributes, blob_bytes.of(file.content)
+    return row.name, kind, *numbers, file.modified_us, file.attributes, file.origin, blob_bytes.of(file.content)
 
 
 def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
     head, file = (name, *entry[: Entry._fields.index("file")]), entry.file
     if file is None:
         return head
-    return *head, file.modified_us, file.stored_attributes, file.content
+    return *head, file.modified_us, *file.details, file.content

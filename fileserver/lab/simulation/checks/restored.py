@@ -55,10 +55,8 @@ def _check_files(new: Store, files: dict[bytes, FileState]) -> None:
     for name, state in files.items():
         file = new.lookup(name)
         assert file is not None, "the names are equal"
-        found = file.version, file.modified_us, file.attributes, bytes_of(file.content)
-        _demand(
-            name, found, (state.version, state.modified_us or file.modified_us, state.stored_attributes, state.content)
-        )
+        found = file.version, file.modified_us, file.attributes, file.origin, bytes_of(file.content)
+        _demand(name, found, (state.version, state.modified_us or file.modified_us, *state.details, state.content))
         if state.made_by:
             _demand(f"the identity {state.made_by}", new.table.name_of(state.made_by), name)
 

@@ -28,8 +28,8 @@ from fileserver.model.files import (
     Attributes,
     File,
     Name,
-    identity_in,
-    identity_of,
+    PackedOrigin,
+    fold_origin,
 )
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import Layout
@@ -128,7 +128,7 @@ class FileTable:
 
     def name_of(self, identity: int, *guesses: Name) -> Name | None:
         """Return the name of the file with an identity, if that has been renamed or edited, or is among the guesses."""
-        found = (name for name in guesses if (file := self.get(name)) and identity_of(file) == identity)
+        found = (name for name in guesses if (file := self.get(name)) and file.identity == identity)
         return self._by_identity.get(identity) or next(found, None)
 
     def view(self, prefixes: tuple[Name, ...], start: Name) -> StoreView:
@@ -173,8 +173,8 @@ class FileTable:
         if old is NO_FILE:
             self.by_path.add(name)
             self.names.add(name)
-        old_version, old_deadline_us, old_size, old_content, old_attributes, _ = old
-        version, deadline_us, size, content, attributes, modified_us = file
+        old_version, old_deadline_us, old_size, old_content, old_attributes, _, old_origin = old
+        version, deadline_us, size, content, attributes, modified_us, origin = file
         if old_deadline_us or deadline_us:
             if old_deadline_us:
                 self.deadlines.remove((old_deadline_us, old_version, name))
@@ -196,7 +196,9 @@ class FileTable:
             attributes = old_attributes
         else:
             attributes = self._replace_attributes(name, old_attributes, attributes)
-        self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
+        if origin != old_origin:
+            self._replace_origin(name, old_origin, origin)
+        self.files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
 
     def set_layout(self, name: Name, layout: Layout | None) -> None:
         """Note the layout of a file's new content; None if it wastes nothing. Short content resets it by itself."""
@@ -217,12 +219,16 @@ class FileTable:
         layout = self.layouts.get(name)
         return layout.slice(start, end) if layout and layout.content is content else slice_of(content, start, end)
 
+    def _replace_origin(self, name: Name, old: PackedOrigin, new: PackedOrigin) -> None:
+        """Update the digest, and the index of identities, with which origins begin."""
+        if old and self._by_identity.get(old[0]) == name:  # A rename has added the new name already.
+            del self._by_identity[old[0]]
+        if new and new[0]:
+            self._by_identity[new[0]] = name
+        self.digest += (crc32(name) + 1) * (_total_of(fold_origin((), new)) - _total_of(fold_origin((), old))) << 160
+
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
-        """Update the digest and the index, and return the new attributes in the form to store."""
-        if self._by_identity.get(identity := identity_in(old)) == name:  # A rename has added the new name already.
-            del self._by_identity[identity]
-        if identity := identity_in(new):
-            self._by_identity[identity] = name
+        """Update the digest, and return the new attributes in the form to store."""
         old_total = self._totals.pop(name) if len(old) > FEW_ATTRIBUTES else _total_of(old) if old else 0
         total = _total_of(new) if new else 0
         self.digest += (crc32(name) + 1) * (total - old_total) << 160
@@ -250,7 +256,7 @@ class FileTable:
         all_old_attributes: list[Attributes] = [()] * count
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
         for name in names:
-            old_version, old_deadline_us, old_size, old_content, old_attributes, old_date_us = files.get(name, NO_FILE)
+            old_version, expiry, old_size, old_content, old_attributes, old_date_us, origin = files.get(name, NO_FILE)
             place += 1  # `enumerate` and `zip` are slower.
             version += 1
             old_versions[place] = old_version
@@ -259,16 +265,16 @@ class FileTable:
             old_dates[place] = old_date_us
             content = contents[place]
             size = len(content)
-            if is_plain and old_version and not old_deadline_us and not old_attributes and type(old_content) is bytes:
+            if is_plain and old_version and not (expiry or old_attributes or origin) and type(old_content) is bytes:
                 # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
-                files[name] = (version, 0, size, content, (), modified_us)
+                files[name] = (version, 0, size, content, (), modified_us, ())
                 if size != old_size:
                     self.content_bytes += size - old_size
                     if self.quotas.by_prefix:
                         self.quotas.add(name, size - old_size, 0)
             else:
                 deadline_us, own = deadlines[place] if deadlines else 0, attributes[place] if attributes else ()
-                self.put(name, (version, deadline_us, size, content, own, modified_us))
+                self.put(name, (version, deadline_us, size, content, own, modified_us, ()))
                 all_old_attributes[place] = old_attributes
                 self.digest -= version - old_version  # All versions are added below.
         self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
@@ -276,10 +282,10 @@ class FileTable:
 
     def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
         """Replace a file's content by equal content."""
-        version, deadline_us, size, content, attributes, modified_us = self.files[name]
-        sealed = seal(content)
-        self.files[name] = version, deadline_us, size, sealed, attributes, modified_us
-        self.rope_bytes += _memory_if_rope(sealed) - _memory_if_rope(content)
+        file = as_file(self.files[name])
+        sealed = seal(file.content)
+        self.files[name] = (*file._replace(content=sealed),)
+        self.rope_bytes += _memory_if_rope(sealed) - _memory_if_rope(file.content)
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
@@ -368,17 +374,14 @@ class FileTable:
             self.deadlines.update([deadline for deadline in expiring if deadline[0]])
             self.may_expire = True
         self.by_path.load(names)
-        self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(()), dates), strict=True))
+        files = zip(versions, deadlines, sizes, contents, repeat(()), dates, repeat(()))
+        self.files.update(zip(names, files, strict=True))
 
     def load_layout(self, name: Name, content: Content) -> None:
         """Note the layout of a file from a snapshot."""
         self.set_layout(name, self._loaded_layouts.get(id(content)) or Layout.of(content))
         if name in self.layouts:
             self._loaded_layouts[id(content)] = self.layouts[name]
-
-    def load_attributes(self, name: Name, attributes: Attributes) -> None:
-        """Add attributes from a snapshot. Raises KeyError if there is no such file."""
-        self.put(name, as_file(self.files[name])._replace(attributes=attributes))
 
     def finish_loading(self) -> None:
         """Sort the names, which takes much longer if done chunk by chunk."""

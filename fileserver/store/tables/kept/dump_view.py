@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model.contents import pieces_of, size_of, unused_bytes
-from fileserver.model.files import VERSION_MAX, File, Name, without_origin
+from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.store.content.undo import is_record
@@ -47,7 +47,7 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
     )
     later = until, until_us, clock_us - age_us if until else 0, size, file.modified_us if flags & KEPT else 0
     row = Row(name, flags, row_id, file.version, since, since_us, *later, charged_bytes, client=client)
-    return row._replace(content=file.content, attributes=file.attributes)
+    return row._replace(content=file.content, attributes=file.attributes, origin=file.origin)
 
 
 def row_named(dumped_name: Name) -> Row:
@@ -97,8 +97,8 @@ class DumpView:
             numbers = flags, row.id, row.since, row.since_us, row.until, row.until_us, age_us, row.size
             name = row.name + SEPARATOR + b"%d," * _NUMBERS % numbers + row.client
             size = row.size if row.flags & HAS_CONTENT else size_of(row.content)
-            attributes = row.attributes if self._with_origins else without_origin(row.attributes)
-            files.append((name, File(row.version, 0, size, row.content, attributes, row.modified_us)))
+            origin = row.origin if self._with_origins else ()
+            files.append((name, row.file(row.content)._replace(size=size, origin=origin)))
             limit_bytes -= size
             if len(files) == limit or limit_bytes <= 0:
                 break

@@ -10,12 +10,8 @@ from bisect import bisect_left, insort
 
 import attrs
 
-from fileserver.model.files import File, Name, identity_in
+from fileserver.model.files import File, Name
 from fileserver.store.tables.kept.row import Row
-
-
-def _identity_of(version: Row | File) -> int:
-    return identity_in(version.attributes) or version.version
 
 
 @attrs.frozen(eq=False)
@@ -27,7 +23,7 @@ class RenamedVersions:
 
     def count(self, row: Row, sign: int) -> None:
         """Add a row if the sign is positive, or else remove it."""
-        identity, key = _identity_of(row), (row.id, row.name)
+        identity, key = row.file().identity, (row.id, row.name)
         keys = self.by_identity.setdefault(identity, [])
         if sign > 0:
             insort(keys, key)
@@ -36,8 +32,8 @@ class RenamedVersions:
         else:
             del self.by_identity[identity]
 
-    def before(self, version: Row | File) -> tuple[int, Name] | None:
+    def before(self, version: File) -> tuple[int, Name] | None:
         """Return the id and the name of the last one from which a version descends."""
-        keys = self.by_identity.get(_identity_of(version), [])
+        keys = self.by_identity.get(version.identity, [])
         place = bisect_left(keys, (version.version, b""))
         return keys[place - 1] if place else None

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from fileserver.model.contents import Content
-from fileserver.model.files import Attributes, Name
+from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import Gap, Instant
 
 # A row has exactly one of the first three flags.
@@ -52,6 +52,11 @@ class Row(NamedTuple):
     content: Content = b""
     attributes: Attributes = ()
     client: bytes = b""
+    origin: PackedOrigin = ()
+
+    def file(self, content: Content = b"") -> File:
+        """Return the kept version as a file, which never expires."""
+        return File(self.version, 0, self.size, content, self.attributes, self.modified_us, self.origin)
 
     @property
     def numbers(self) -> tuple[int, ...]:

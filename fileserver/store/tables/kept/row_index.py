@@ -21,7 +21,7 @@ from struct import Struct, unpack
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
-from fileserver.model.files import VERSION_MAX, Attributes, File, Name, renamed_us_of
+from fileserver.model.files import VERSION_MAX, Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
 from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row, as_row
@@ -59,6 +59,7 @@ class Leaf(NamedTuple):
     contents: tuple[Content, ...] = ()
     attributes: tuple[Attributes, ...] = ()
     clients: tuple[bytes, ...] = ()
+    origins: tuple[PackedOrigin, ...] = ()
     kept: int = 0
     """How many of the rows are kept versions."""
     charged_bytes: int = 0
@@ -86,9 +87,8 @@ class Leaf(NamedTuple):
     def row(self, at: int) -> Row:
         """Return a row."""
         numbers = _PACKED.unpack_from(self.numbers, at * _PACKED.size)
-        return as_row(
-            (self.names[at], self.flags[at], *numbers, self.contents[at], self.attributes[at], self.clients[at])
-        )
+        others = self.contents[at], self.attributes[at], self.clients[at], self.origins[at]
+        return as_row((self.names[at], self.flags[at], *numbers, *others))
 
     def last_change(self, limit: int, *, is_date: bool) -> Instant:
         """Return the last change that has begun or ended a row up to a version or a date, or else zeros."""
@@ -112,11 +112,11 @@ class Leaf(NamedTuple):
         if end - start == len(self.names):
             return self
         some, numbers = slice(start, end), self.numbers[start * _PACKED.size : end * _PACKED.size]
-        return Leaf.of(self.names[some], self.flags[some], numbers, *(column[some] for column in self[3:6]))
+        return Leaf.of(self.names[some], self.flags[some], numbers, *(column[some] for column in self[3:7]))
 
     def spliced(self, start: int, end: int, rows: Sequence[Row]) -> Leaf:
         """Return the leaf with other rows in the place of some. Every change under a rule comes here."""
-        names, flags, numbers, contents, attributes, clients, kept, charged_bytes, newest, is_plain = self
+        names, flags, numbers, contents, attributes, clients, origins, kept, charged_bytes, newest, is_plain = self
         for old in map(self.row, range(start, end)):
             kept -= old.flags & KEPT != 0
             charged_bytes -= old.charged_bytes
@@ -131,20 +131,21 @@ class Leaf(NamedTuple):
             names[:start] + new[0] + names[end:],
             flags[:start] + bytes(new[1]) + flags[end:],
             b"".join((numbers[: start * _PACKED.size], packed, numbers[end * _PACKED.size :])),
-            contents[:start] + new[-3] + contents[end:],
-            attributes[:start] + new[-2] + attributes[end:],
-            clients[:start] + new[-1] + clients[end:],
+            contents[:start] + new[-4] + contents[end:],
+            attributes[:start] + new[-3] + attributes[end:],
+            clients[:start] + new[-2] + clients[end:],
+            origins[:start] + new[-1] + origins[end:],
         )
         return tuple.__new__(Leaf, (*columns, kept, charged_bytes, newest, is_plain))
 
     def merged(self, rows: Iterable[Row]) -> Leaf:
         """Return the leaf with two or more other rows, which replace those with their names and ids."""
-        new_names, flags, *numbers, contents, attributes, clients = zip(*rows, strict=True)
+        new_names, flags, *numbers, contents, attributes, clients, origins = zip(*rows, strict=True)
         names, ids = self.names + new_names, (*self.column("id"), *numbers[0])
         places = dict(zip(zip(map(path_of, names), names, ids, strict=True), range(len(names)), strict=True))
         pick = itemgetter(*map(places.__getitem__, sorted(places)))
         packed = (*unpack(f"{_PACKED.size}s" * len(self.names), self.numbers), *map(_PACKED.pack, *numbers))
-        others = self.contents + contents, self.attributes + attributes, self.clients + clients
+        others = self.contents + contents, self.attributes + attributes, self.clients + clients, self.origins + origins
         return Leaf.of(pick(names), bytes(pick(self.flags + bytes(flags))), b"".join(pick(packed)), *map(pick, others))
 
 
@@ -211,7 +212,7 @@ class RowIndex:
             else:
                 left, right = leaf, leaves[end]
                 end += 1
-            leaf = Leaf.of(*(ours + theirs for ours, theirs in zip(left[:6], right, strict=False)))  # type: ignore[operator]
+            leaf = Leaf.of(*(ours + theirs for ours, theirs in zip(left[:7], right, strict=False)))  # type: ignore[operator]
         size = len(leaf.names)
         count = -(size // -LEAF_ROWS_MAX) or 1
         parts = [leaf.part(size * each // count, size * (each + 1) // count) for each in range(count)]
@@ -259,7 +260,7 @@ class RowIndex:
         if row is not None and row.version == version:
             return row
         is_null = row is None or self.next_of(name, mask=NULL) is None
-        date_us = max(file.modified_us, renamed_us_of(file.attributes))
+        date_us = max(file.modified_us, file.renamed_us)
         return Row(name if row is None else row.name, CURRENT | NULL * is_null, version, version, version, date_us)
 
     def count_kept(self, name: Name, first: int = 0) -> int:

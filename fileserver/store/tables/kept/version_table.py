@@ -117,7 +117,7 @@ class VersionTable:
                 content = rebuilt(row.size, records, holder.content)
             else:
                 content = slice_from_end(holder.content, holder.size, 0, row.size)
-        return File(row.version, 0, row.size, content, row.attributes, row.modified_us)
+        return row.file(content)
 
     def takes_record(self, name: Name) -> bool:
         """Return whether the next version of a file to be kept may be an undo record, and needn't be whole."""
@@ -219,7 +219,7 @@ class VersionTable:
                 self._count(last, -1)
         if is_keeping or rule.state is RuleState.SUSPENDED:
             flags = (CURRENT if new else TOMBSTONE if old else TOMBSTONE | BARE) | (0 if is_keeping else NULL)
-            row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client))
+            row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client, ()))
             if (is_append or undo is not None) and new is not None and rows and rows[0].flags & KEPT:
                 row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
             rows.append(row)
@@ -269,7 +269,7 @@ class VersionTable:
             flags, content = flags | HAS_CONTENT, old.content
         numbers = change.since, change.date_us, change.clock_us, old.size, old.modified_us, change.kept_bytes
         began = row.id, row.version, row.since, row.since_us
-        return as_row((row.name, flags, *began, *numbers, content, old.attributes, row.client))
+        return as_row((row.name, flags, *began, *numbers, content, old.attributes, row.client, old.origin))
 
     def _oldest_beyond(self, rule: KeepRule, name: Name, count: int) -> Row | None:
         """Return a file's oldest kept version if it has more than ``count``, and this rule limits that version."""
@@ -296,14 +296,14 @@ class VersionTable:
             charged_bytes = previous.size + unused_bytes(pieces_of(content))
             self.put(previous._replace(flags=flags, content=content, charged_bytes=charged_bytes))
         elif row.charged_bytes and self._renamed.by_identity:
-            self.charge_old_name(row)
+            self.charge_old_name(row.file())
         self.index.remove(row)
         self._count(row, -1)
         if row.flags & KEPT:  # A tombstone says nothing that the version before it doesn't.
             self.rules.add_gap(row.name, row.gap)
         self.removed += 1
 
-    def charge_old_name(self, lost: Row | File) -> None:
+    def charge_old_name(self, lost: File) -> None:
         """Charge the kept version that has shared its content with a version that is no longer charged, if any."""
         if (found := self._renamed.before(lost)) and (row := self.find(found[1], found[0])):
             self.put(row._replace(charged_bytes=row.size + unused_bytes(pieces_of(row.content))))

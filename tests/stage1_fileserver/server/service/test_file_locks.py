@@ -8,7 +8,6 @@ from fileserver.model.answers import Locks
 from fileserver.model.commands import CheckIdentity, CheckLease, Proposal, SetAttributes, SetLease, SetLocks, Write
 from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, NOT_FOUND, NotApplied, Reason
 from fileserver.model.file_locks import Claim, parse_spans
-from fileserver.model.files import identity_of
 from fileserver.model.keeping.kept import At
 from fileserver.model.queries import FindFile, Info, ListFiles, ListLocks, ReadRange
 from fileserver.protocol.encoder import encode_request
@@ -47,10 +46,10 @@ def test_every_reply_with_details_has_the_identity(client: Client) -> None:
         )
         files = [reply(client, each).file for each in queries]
         files += dict(replies(client, ListFiles(b"d/", with_details=True))[0].files).values()
-        assert [*map(identity_of, files)] == [1] * 6
+        assert [file.identity for file in files] == [1] * 6
     client.asks(b"rename d/a b\r\n")
     found = reply(client, FindFile(1))
-    assert (found.name, found.file.version, identity_of(found.file)) == (b"b", 4, 1)
+    assert (found.name, found.file.version, found.file.identity) == (b"b", 4, 1)
     client.asks(b"delete b\r\n")
     assert reply(client, FindFile(1)) == NOT_FOUND
 
