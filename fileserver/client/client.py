@@ -373,9 +373,10 @@ class Client:
         return run(self._core.instant(name, at, skip_unknown=skip_unknown))
 
     def revert(self, name: bytes | str, version: int) -> int:
-        """Give a file the content and attributes of a kept version, and return its new version.
+        """Give a file the content and attributes of an earlier version, and return its new version.
 
-        Its expiry stays the same. Raises NoSuchFileError unless the version is kept or current.
+        Its expiry stays the same. Raises NoSuchFileError if the version can't be read, and BadRequestError if a file
+        and a folder would get the same name.
         """
         return run(self._core.revert(name, version))
 

@@ -34,7 +34,7 @@ from fileserver.client.arguments import (
 from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session
-from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.errors import GoneError, NoSuchFileError, VersionError
 from fileserver.client.local_file import Readable, Writable
 from fileserver.client.past import (
     explaining_gaps,
@@ -58,6 +58,7 @@ from fileserver.client.results import (
     ruled,
     versioned,
 )
+from fileserver.client.reverting import revert_version
 from fileserver.client.single_reader import SingleReader
 from fileserver.client.transfers import download, upload
 from fileserver.model import files
@@ -75,7 +76,6 @@ from fileserver.model.commands import (
     Purge,
     Rename,
     RenameAll,
-    Revert,
     SetRule,
     Write,
 )
@@ -332,8 +332,13 @@ class Operations:
         return await find_instant(self.session, encoded, at, is_prefix=is_folder_name(encoded), partly=skip_unknown)
 
     async def revert(self, name: bytes | str, version: int) -> int:
-        """Give a file the content and attributes of a kept version, and return its new version."""
-        return await self._change(Revert(encode_name(name), check_version(version)))
+        """Give a file the content and attributes of an earlier version, and return its new version."""
+        encoded = encode_name(name)
+        try:
+            return await revert_version(self.session, encoded, check_version(version))
+        except GoneError as error:
+            text = encoded.decode("utf-8", "replace")
+            raise NoSuchFileError(f"version {version} of {text} can't be read any more", text) from error
 
     async def purge(self, name: bytes | str, version: int | None = None) -> int:
         """Remove a file's kept versions and deletions for good, or one of them, and return their number."""

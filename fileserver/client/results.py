@@ -123,7 +123,7 @@ class FileVersion(FileInfo):
     is_deletion: bool
     is_latest: bool
     is_kept: bool
-    """False for the current version, and for those that only the history has, without dates and attributes."""
+    """False for the current version, and for those that only the history has."""
     replaced: datetime | None
     """When a kept version was replaced or deleted."""
 

@@ -11,8 +11,9 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When
-from fileserver.client.errors import BadRequestError, ClientError, GoneError, NoSuchFileError, OutcomeUnknownError
+from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError
 from fileserver.client.past import Caller, check_known, explaining_gaps, find_instant, list_known
+from fileserver.client.reverting import ClashError, refuse_clash
 from fileserver.client.session import expect, files_in
 from fileserver.client.sync.exclusions import Exclusions
 from fileserver.client.sync.paths import parents_of
@@ -46,6 +47,7 @@ async def revert_all(
     exclusions = Exclusions([exclude] if isinstance(exclude, str) else exclude)
     is_partial = skips_unknown or bool(exclusions.patterns)
     instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
+    await refuse_clash(session, prefix[: prefix.rfind(b"/") + 1])
     if not (exclusions.patterns or instant.unknown):
         try:
             async with explaining_gaps(session, prefix, instant.version, is_prefix=True):
@@ -122,7 +124,7 @@ def _refuse_clashes(old: Iterable[Name], new: Iterable[Name], differences: Seque
     """Refuse to bring back a file or folder next to a namesake that is left alone."""
     result = {*new} ^ {each.name for each in differences if not (each.old and each.new)}
     if clashes := _clashes_in(result) - _clashes_in({*old}) - _clashes_in({*new}):
-        raise BadRequestError(
+        raise ClashError(
             f"{min(clashes).decode()} would be both a file and a folder, because the present one is excluded or "
             "unknown: first delete it, or exclude both"
         )

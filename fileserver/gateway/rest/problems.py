@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Final, TypeAlias, assert_never
 
 from fileserver.client.errors import BadRequestError, ClientError, NotAppliedError
+from fileserver.client.reverting import ClashError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.responses import json_response
@@ -70,6 +71,8 @@ def _problem_for(exception: Exception) -> Problem:
             error, errors.NotApplied | errors.OutcomeUnknown
         ):
             return _problem_of(error)
+        case ClashError():
+            return Problem(HTTPStatus.CONFLICT, str(exception))
         case BadRequestError():
             return Problem(HTTPStatus.BAD_REQUEST, str(exception))
         case ClientError(error=error):  # The client knows better than the server whether anything can have changed.

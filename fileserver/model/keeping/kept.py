@@ -127,7 +127,7 @@ class VersionKind(IntEnum):
     TOMBSTONE = 2
     """A deletion under a rule."""
     RECENT = 3
-    """A version that only the history has, without its date and attributes."""
+    """A version that only the history has."""
     RECENT_DELETION = 4
     FOLDER = 5
     """Stands for all versions in a folder."""

@@ -210,4 +210,18 @@ def test_revert_brings_back_replaced_content(fs, client):
     fs("mv", "new", "g h")
     assert fs("revert", "g h", "--version", str(version)).returncode == 0
     assert client.read("g h").content == b"g h"
-    assert client.info("g h").attributes == {"content-type": "text/plain"}
+    assert client.info("g h").attributes == {}
+
+
+@pytest.mark.parametrize("size", [0, 10, 3 << 20])
+@pytest.mark.parametrize("loss", ["delete", "write", "append", "rename"])
+def test_a_private_file_comes_back_private_without_a_rule(fs, client, loss, size):
+    private = {"mode": "33152", "uid": "7", "mtime": "1"}
+    version = client.write("key", bytes(size), attributes=private)
+    modified = client.info("key").modified
+    for revert in client.revert, lambda name, version: fs("revert", name, "--version", str(version)):
+        getattr(client, loss)("key", *([] if loss == "delete" else ["other"]))
+        (listed,) = [each for each in client.versions("key") if each.version == version]
+        assert (listed.attributes, listed.modified, listed.is_kept) == (private, modified, False)
+        revert("key", version)
+        assert (client.info("key").attributes, client.read("key").content) == (private, bytes(size))

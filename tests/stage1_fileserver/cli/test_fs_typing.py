@@ -248,15 +248,10 @@ def test_only_people_are_warned_of_writing_a_file_next_to_a_folder(fs, messages)
     assert fs("write", "a", "text").stderr == b""
 
 
-def test_revert_keeps_a_mode_or_says_that_it_is_unknown(fs, client, messages):
-    revert = "revert", "secret", "--version", str(client.write("secret", "old"))
-    client.write("secret", "new", attributes={"mode": "0100600"})
-    assert "warning" not in messages(*revert)
-    assert (client.read("secret").content, client.info("secret").attributes) == (b"old", {"mode": "0100600"})
-    client.delete("secret")
-    assert "the mode and other attributes that secret had aren't known" in messages(*revert)
-    client.delete("secret")
-    assert fs(*revert).stderr == b""
+def test_revert_does_not_warn_of_a_file_that_had_no_attributes(client, messages):
+    version = client.write("plain", "old")
+    client.delete("plain")
+    assert "warning" not in messages("revert", "plain", "--version", str(version))
 
 
 @pytest.mark.usefixtures("client")

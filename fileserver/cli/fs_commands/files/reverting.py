@@ -14,30 +14,28 @@ from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.files.absence import explaining_absence
-from fileserver.cli.fs_commands.files.content import from_pieces
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
-from fileserver.cli.fs_commands.files.listing import describe, print_line
+from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, announce, report_skipped, skipped_if_unknown
-from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_file, is_folder, shown, with_slash
+from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import (
     BadRequestError,
     Client,
     ClientError,
-    DeniedError,
-    FileInfo,
     GoneError,
     NoSuchFileError,
 )
 from fileserver.client.past import Located, is_folder_name, locate
-from fileserver.client.session import run
+from fileserver.client.reverting import refuse_clash, revert_version
+from fileserver.client.session import expect, run
 from fileserver.client.sync.exclusions import Exclusions
 from fileserver.client.sync.pattern_mistakes import MistakenPatternError
 from fileserver.client.sync.revert import TRANSACTION_FILES, Difference, compare, revert_files
+from fileserver.model.answers import Details
 from fileserver.model.errors import Reason
-from fileserver.model.files import after_edit
-from fileserver.model.queries import Read
+from fileserver.model.queries import Info
 
 _END_OF_TIME: Final = datetime(9999, 1, 1, tzinfo=UTC)
 
@@ -76,8 +74,8 @@ def revert(
     same. With -r, files that didn't exist then are deleted, and those that are brought back never expire. Up to 5,000
     changed files are reverted at one instant (500 if others are excluded or skipped), and more in parts.
 
-    Of a version that isn't kept, the history has only the content. The file then keeps its present attributes, except
-    for mtime and checksums, and the exit status is 3 if somebody else changes it at the same moment.
+    A version that only the history has is written again, and the exit status is 3 if somebody else changes the file at
+    the same moment.
     """
     if (version is None) is (at is None):
         raise click.UsageError("say what to return to, with either --version or --at")
@@ -92,47 +90,19 @@ def revert(
     with connected(context) as client, skipped_if_unknown(skips_unknown):
         encoded = b"" if recursive and not name else find_name(client, name)
         if version is not None:
-            _refuse_clash(context, client, encoded)
             _revert_version(client, encoded, version)
         elif at is not None:
             _revert_to_instant(context, client, encoded, at, options)
 
 
-def _refuse_clash(context: click.Context, client: Client, name: bytes) -> None:
-    """Refuse to give a file and a folder one name, as ``cp`` does: no local directory could have both."""
-    advice = "first move it away, or delete it with"
-    with suppress(DeniedError):  # A permission for conf/ doesn't include conf.
-        if not is_folder_name(name) and is_folder(client, name) and not is_file(client, name):
-            command = command_line(context, "rm", "-r", _shown(with_slash(name)))
-            fail(f"{_shown(name)} is a folder now, so it can't be a file too: {advice} {command}")
-    for file in filter(None, (folder[:-1] for folder in folders_above(name))):
-        with suppress(DeniedError):
-            if is_file(client, file) and not is_folder(client, file + b"/"):
-                command = command_line(context, "rm", _shown(file))
-                fail(f"{_shown(file)} is a file now, so it can't be a folder too: {advice} {command}")
-
-
 def _revert_version(client: Client, name: bytes, version: int) -> None:
-    try:
-        print(client.revert(name, version))
-    except NoSuchFileError:
-        _rewrite_from_history(client, name, version)
-
-
-def _rewrite_from_history(client: Client, name: bytes, version: int) -> None:
-    try:
-        current = describe(client, name)
-    except NoSuchFileError:
-        current = FileInfo(name, 0, 0, 0, None, {})
     with explaining_absence(client, name, version):
-        download = run(client.session.download(Read(name, version)))
-    seconds, attributes = current.expires_in_seconds, dict(after_edit(tuple(current.attributes.items())))
-    with download:
-        content = from_pieces(iter(lambda: run(download.read()), b""))
-        print(client.cas(name, current.version, content, expires_in_seconds=seconds, attributes=attributes))
-    if not current.version and is_terminal(sys.stderr):
-        text = _shown(name)
-        warn(f"warning: the mode and other attributes that {text} had aren't known, so get gives it the default mode")
+        print(run(revert_version(client.session, name, version)))
+    with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
+        if is_terminal(sys.stderr) and not client.info(name).attributes:
+            old = expect(Details, run(client.session.call(Info(name, version=version)))).file
+            if not old.modified_us:
+                warn(f"warning: the attributes that {_shown(name)} had aren't known, so get gives it the default mode")
 
 
 def _revert_to_instant(
@@ -147,7 +117,7 @@ def _revert_to_instant(
         raise absence(name, then.instant)
     if is_tree and not recursive:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
-    _refuse_clash(context, client, then.name)
+    run(refuse_clash(client.session, then.name))
     if is_tree:
         _revert_folder(context, client, then, options)
         return

@@ -135,7 +135,7 @@ export class Versions {
         canRestore &&
           element(
             "button",
-            { class: "main", onclick: () => this.#restore(change, after) },
+            { class: "main", onclick: () => this.#restore(change) },
             icon("history"),
             "Restore this version",
           ),
@@ -170,22 +170,13 @@ export class Versions {
     );
   }
 
-  async #restore(change, content) {
+  async #restore(change) {
     await attempt(async () => {
       const present = this.#file?.version ?? null;
-      const isReverted = change.isKept && (await this.#page.kept.revert(this.#path, change.version, present));
-      if (!isReverted) await this.#writeAgain(change, content, present);
+      const isReverted = await this.#page.kept.revert(this.#path, change.version, present);
+      if (!isReverted) throw new Error("The content of this version is no longer kept.");
       notify(`${shownPath(this.#path)} is as it was in version ${change.version}`);
     });
-  }
-
-  /** Upload a version that only the history has. */
-  async #writeAgain(change, content, present) {
-    const expiresAtMs = (await this.#page.files.info(this.#path))?.expiresAtMs ?? null;
-    const isWhole = content.bytes.length === content.size;
-    const whole = isWhole ? content.bytes : await this.#page.files.readBlob(this.#path, change.version);
-    if (whole === null) throw new Error("The content of this version is no longer kept.");
-    await this.#page.files.write(this.#path, whole, present, expiresAtMs);
   }
 }
 

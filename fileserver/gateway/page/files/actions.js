@@ -4,7 +4,6 @@ import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
-import { ruleFor } from "../past/requests.js";
 import { asFolder, folderOf, shownPath, whyInvalidPath } from "./paths.js";
 import { confirmDeletion, pathField } from "./questions.js";
 import { Conflict } from "./requests.js";
@@ -64,8 +63,8 @@ export async function deleteFile({ files, kept, settings }, { path, version, siz
     if (currentAddress().path === path) location.hash = folderAddress(folderOf(path));
     const undo = () =>
       attempt(async () => {
-        // Only the server can bring back all attributes.
-        const isReverted = ruleFor(path, (await kept.rules(path)).rules) && (await kept.revert(path, version, null));
+        // If the cluster has no history, only this page still has the content.
+        const isReverted = await kept.revert(path, version, null);
         if (!isReverted) await files.write(path, before.bytes, null, before.expiresAtMs, mode);
         else if (before.expiresAtMs !== null) await files.expire(path, before.expiresAtMs);
       });

@@ -5,7 +5,7 @@ import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, plural, size } from "../parts/format.js";
 import { forEach } from "./parallel.js";
-import { folderOf, parentOf, shownPath } from "./paths.js";
+import { parentOf, shownPath } from "./paths.js";
 import { confirmDeletion, someOf } from "./questions.js";
 
 /** Files that the same person deletes within this time of each other are offered together. */
@@ -22,9 +22,7 @@ export async function deleteEntries(page, entries) {
   const text = `${plural(countFiles(all), "file")} with ${size(bytes)} will be deleted.`;
   if (!(await confirmDeletion(title, folder ? null : someOf(entries.map(({ path }) => path)), text))) return;
   if (currentAddress().path === folder) location.hash = folderAddress(parentOf(folder));
-  const { done, left } = await forEach(all, "Deleted", async (file) => {
-    file.mode = await files.remove(file.path, file.version);
-  });
+  const { done, left } = await forEach(all, "Deleted", (file) => files.remove(file.path, file.version));
   const action = history.keepsHistory && done.length > 0 && { text: "Undo", run: () => restore(page, done) };
   notify(`Deleted ${plural(countFiles(done), "file")}${folder ? ` in ${shownPath(folder)}` : ""}`, { action });
   complain("Not deleted, because somebody has just changed them", left);
@@ -78,31 +76,20 @@ export async function restoreDeleted(page, folder) {
   if (pressed) await restore(page, deletions[choice.selectedIndex].files);
 }
 
-/** Write files as they were in the given versions, unless they exist. A version is null if the log doesn't have it. */
+/** Bring back the given versions of files, unless they exist. A version is null if the log doesn't have it. */
 export async function restore({ files, kept }, deleted) {
   const lost = [];
-  const { rules = [] } = (await attempt(() => kept.rules(commonFolder(deleted)))) ?? {};
   const { done, left } = await forEach(deleted, "Restored", async (file) => {
-    let { version } = file;
-    // The server brings back a kept version with all its attributes. A rule that has ended may still have it.
-    if (rules.some(({ prefix }) => file.path.startsWith(prefix))) {
-      version ??= (await kept.versions(file.path, 2)).find(({ what }) => what === "write")?.version ?? null;
-      if (version !== null && (await kept.revert(file.path, version, null))) return;
-    }
-    version ??= await files.replacedVersion(file.path);
-    const before = version === null ? null : await files.readBlob(file.path, version);
-    if (before === null) lost.push(file);
-    else await files.write(file.path, before, null, null, file.mode);
+    const version = file.version ?? (await files.replacedVersion(file.path)) ?? (await lastKept(kept, file.path));
+    if (version === null || !(await kept.revert(file.path, version, null))) lost.push(file);
   });
   complain("Not restored, because there are new files with these names", left);
   complain("Not restored, because the history no longer has their content", lost);
   if (done.length > lost.length) notify(`Restored ${plural(countFiles(done) - countFiles(lost), "file")}`);
 }
 
-function commonFolder(files) {
-  let folder = folderOf(files[0].path);
-  for (const { path } of files) while (!path.startsWith(folder)) folder = parentOf(folder);
-  return folder;
+async function lastKept(kept, path) {
+  return (await kept.versions(path, 2)).find(({ what }) => what === "write")?.version ?? null;
 }
 
 /** Return the files whose last change was to delete them, newest first: `{client, atMs, files: [{path, version}]}`. */

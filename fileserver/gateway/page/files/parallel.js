@@ -24,7 +24,7 @@ export async function forEach(entries, did, work) {
         await work(entry);
         done.push(entry);
       } catch (error) {
-        if (error instanceof Conflict) left.push(entry);
+        if (error instanceof Conflict || error.status === 409) left.push(entry);
         else failure = error;
       }
       if (performance.now() - toldAtMs < TELL_EVERY_MS) continue;

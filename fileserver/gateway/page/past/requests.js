@@ -118,7 +118,7 @@ export class Kept {
   /**
    * Bring back a version of a file if it still has the `present` one, or with null doesn't exist.
    *
-   * @returns whether the version is kept
+   * @returns whether a rule or the history still has the version
    * @throws {Conflict}
    */
   async revert(path, version, present) {

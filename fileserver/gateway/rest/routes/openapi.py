@@ -138,7 +138,7 @@ _PROBLEMS: Final[Json] = {
     "403": _problem("The user has no permission, a page of another site is asking, or the Host header isn't allowed."),
     "404": _problem("There is no such file or version."),
     "408": _problem("The content stopped arriving."),
-    "409": _problem("The current version can't be purged."),
+    "409": _problem("The current version can't be purged, or a file and a folder would get one name."),
     "410": _problem("That version, or the state at that instant, is no longer known."),
     "412": _problem("A condition isn't met.", "ETag"),
     "413": _problem("The file would become too large."),
@@ -194,7 +194,7 @@ _PARAMETERS: Final[Json] = {
         "query", "exclude", "Patterns of `.gitignore` for files to leave alone, one per line.", _TEXT
     ),
     "reverted_at": _parameter("query", "at", "The version or date to go back to.", _WHEN, required=True),
-    "reverted_version": _parameter("query", "version", "A kept version.", _WHOLE, required=True),
+    "reverted_version": _parameter("query", "version", "An earlier version.", _WHOLE, required=True),
     "reverted_prefix": _parameter(
         "query",
         "prefix",
@@ -438,16 +438,16 @@ _PATHS: Final[Json] = {
         "post": _operation(
             "Make a folder what it was at an instant",
             {"200": _ok("Reverted.", _json(_REVERTED))},
-            *("404", "410", "504"),
+            *("404", "409", "410", "504"),
             parameters=("reverted_prefix", "reverted_at", "skip_unknown", "exclude", "Client-Name"),
         ),
     },
     "/revert/{name}": {
         "parameters": [{"$ref": "#/components/parameters/name"}],
         "post": _operation(
-            "Give a file the content and attributes of a kept version",
+            "Give a file the content and attributes of an earlier version",
             {"204": {"description": "Reverted.", "headers": _headers("ETag")}},
-            *("404", "412", "504"),
+            *("404", "409", "412", "504"),
             parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
         ),
     },

@@ -11,9 +11,10 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
-from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.purging import purge_fully
-from fileserver.client.session import expect, versions_in
+from fileserver.client.reverting import revert_version
+from fileserver.client.session import versions_in
 from fileserver.client.sync.revert import revert_all
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import (
@@ -32,7 +33,7 @@ from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
-from fileserver.model.commands import ANY_VERSION, Check, Purge, Revert
+from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Version
 from fileserver.model.names import name_of, path_of, stored_name
@@ -77,20 +78,19 @@ def _page(key: str, versions: list[Version], following: int | str | None) -> Res
 
 
 async def revert_file(request: Request, upstream: Upstream) -> Response:
-    """Give a file the content and attributes of a kept version."""
+    """Give a file the content and attributes of an earlier version."""
     name, given = file_and_parameters(request, "version", route=b"/revert/")
     if (version := number(given, "version")) is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
     refuse_body(request, "a revert takes no content; use PUT /files/<path> to write a file")
     upstream.author = author(request)
     required = (await look(request, upstream, name)).required if has_conditions(request.headers) else None
-    checks = [] if required is None else [Check(name, required)]
     try:
-        reverted = expect(int, await upstream.change(*checks, Revert(name, version)))
-    except NoSuchFileError:
-        if checks:
+        reverted = await revert_version(upstream, name, version, required)
+    except (NoSuchFileError, GoneError):
+        if required is not None:
             await look(request, upstream, name)  # If the file has just been deleted, it is the condition that fails.
-        why = f"version {version} of this file isn't kept; if /files/<path>?version={version} has it, write it again"
+        why = f"version {version} of this file can't be read; /versions/<path> lists the versions that can"
         raise Problem(HTTPStatus.NOT_FOUND, why) from None
     return Response(HTTPStatus.NO_CONTENT, {"ETag": f'"{reverted}"'})
 

@@ -190,3 +190,29 @@ def test_at_takes_the_dates_of_http_and_unix(web: Web, folder: str) -> None:
     put(web, f"{folder}a")
     for at, status in {"Fri, 01 Jan 2100 07:00:00 GMT": 200, "@4102444800": 200, "9:00": 400}.items():
         assert web("GET", f"/files/{folder}a?at={quote(at)}").status == status
+
+
+@pytest.mark.parametrize("size", [4, 2_500_000])
+def test_the_history_has_a_version_with_its_type_and_date(web: Web, size: int) -> None:
+    path = f"no-rule/{size}"
+    old = put(web, path, bytes(size), Content_Type="application/pdf")
+    modified = web("HEAD", f"/files/{path}").headers["last-modified"]
+    new = put(web, path, b"{}", Content_Type="application/json")
+    headers = web("GET", f"/files/{path}?version={old}").headers
+    assert (headers["content-type"], headers["last-modified"]) == ("application/pdf", modified)
+    assert web("POST", f"/revert/{path}?version={old}", If_None_Match="*").status == 412
+    assert web("POST", f"/revert/{path}?version={old}", If_Match=f'"{new}"').status == 204
+    answer = web("GET", f"/files/{path}")
+    assert (answer.headers["content-type"], answer.body) == ("application/pdf", bytes(size))
+
+
+def test_no_revert_gives_a_file_and_a_folder_one_name(web: Web, folder: str) -> None:
+    file = put(web, f"{folder}conf")
+    web("DELETE", f"/files/{folder}conf")
+    inner = put(web, f"{folder}conf/a/b")
+    assert web("POST", f"/revert/{folder}conf?version={file}").status == 409
+    web("DELETE", f"/files/{folder}conf/a/b")
+    assert web("POST", f"/revert/{folder}conf?version={file}").status == 204
+    assert web("POST", f"/revert/{folder}conf/a/b?version={inner}").status == 409
+    assert web("POST", f"/revert?prefix={folder}conf/&at={inner}").status == 409
+    assert web.paths(folder) == ["conf"]
