@@ -3,6 +3,6 @@
 Start reading at :mod:`~fileserver.gateway.rest.app`, which lists the routes.
 
 * ``routes``: the handlers
-* ``authentication``, ``arguments``, ``preconditions``, ``bodies``, ``digests``, ``kept_attributes``: read requests
+* ``authentication``, ``arguments``, ``preconditions``, ``bodies``, ``digests``, ``attribute_headers``: read requests
 * ``responses``, ``problems``, ``cors``, ``zip_writer``: build responses
 """

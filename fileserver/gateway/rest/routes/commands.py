@@ -8,7 +8,7 @@ from typing import Final
 
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import kept_attributes
+from fileserver.gateway.rest import attribute_headers
 from fileserver.gateway.rest.arguments import author, checked_name, parameters
 from fileserver.gateway.rest.responses import content_response
 from fileserver.gateway.rest.routes.files import delete_file, existing_file, look
@@ -37,7 +37,7 @@ async def set_value(request: Request, upstream: Upstream, size_max: int) -> Resp
         raise Problem(HTTPStatus.BAD_REQUEST, Reason.CONTENT_TOO_LARGE.text(size_max))
     upstream.author = author(request)
     before = await look(request, upstream, name)
-    attributes = kept_attributes.after_replacing(name, before.attributes, (), request.headers)
+    attributes = attribute_headers.after_replacing(name, before.attributes, (), request.headers)
     if before.required is None:
         await upstream.change(Write(name, given["val"], 0, attributes))
     else:

@@ -14,7 +14,7 @@ from fileserver.client.session import Reply, expect
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import requested_range
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import bodies, instants, kept_attributes
+from fileserver.gateway.rest import attribute_headers, bodies, instants
 from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number, refuse_body
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
 from fileserver.gateway.rest.responses import add_type, file_response, headers_of
@@ -149,9 +149,9 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
     seconds = expires_in(request, given) or 0
     upstream.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
-    kept_attributes.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
+    attribute_headers.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
     before = await look(request, upstream, name)
-    attributes = kept_attributes.after_replacing(name, before.attributes, attributes, request.headers)
+    attributes = attribute_headers.after_replacing(name, before.attributes, attributes, request.headers)
     body = await bodies.receive(request, size_max)
     exists = before.version is not None
     if before.required is not None:
@@ -216,7 +216,7 @@ async def delete(request: Request, upstream: Upstream) -> Response:
     """Answer a DELETE."""
     name, _ = file_and_parameters(request)
     attributes = await delete_file(request, upstream, name)
-    return Response(HTTPStatus.NO_CONTENT, kept_attributes.mode_headers(name, attributes))
+    return Response(HTTPStatus.NO_CONTENT, attribute_headers.mode_headers(name, attributes))
 
 
 async def delete_file(request: Request, upstream: Upstream, name: bytes) -> Attributes:

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
 from fileserver.client.arguments import DEFAULT_LINK_SECONDS
-from fileserver.gateway.rest.kept_attributes import MODE_PATTERN
+from fileserver.gateway.rest.attribute_headers import MODE_PATTERN
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
