@@ -1,9 +1,9 @@
 """Readers for the formats of releases 0.1 and 0.2.0.
 
 Theory of operation
-    Batches of cluster version 1 consist of rows with five slots, and are encoded by column::
+    Batches of cluster version 1 consist of items with five values, and are encoded by column::
 
-        the byte 1, flags (1 byte), number of rows (4)
+        the byte 1, flags (1 byte), number of items (4)
         operations (1 each) | sizes of names (1 each) | sizes of content (4 each)
         arguments (8 each)  | exptimes (8 each)       | names | content
 
@@ -22,7 +22,7 @@ Theory of operation
     ``TOGETHER``          number of commands                 that of all commands
     ============  ======  ==================  =============  =====================
 
-    `_LAYOUTS` has the slots of the commands.
+    `_LAYOUTS` says what the values mean for each command.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ _ARGUMENTS, _EXPTIMES, _COMPRESSED = 1, 2, 4
 _WRITE, _ONCE, _BY, _TOGETHER, _FLAGS = 1, 8, 12, 14, 15
 _STAGED: Final = 0x80
 
-_Row: TypeAlias = tuple[int, bytes, int, int, bytes | int]
+_Item: TypeAlias = tuple[int, bytes, int, int, bytes | int]
 
 
 class _Layout(NamedTuple):
-    """A command's operation, and which of its fields are in the other slots."""
+    """A command's operation, and which of its fields the other values are."""
 
     operation: int
     name: str = "name"
@@ -107,26 +107,26 @@ def decode_batch(payload: BytesIO) -> list[Proposal | Writes]:
     contents = tuple(map(read, sizes))
     if sum(map(len, names + contents)) != sum(name_sizes) + sum(sizes) or read(1):
         raise ValueError("the batch is longer or shorter than its sizes say")
-    # Exactly these batches become a single row in the history of servers of version 1.
+    # Exactly these batches become a single slot in the history of servers of version 1.
     if count and not flags & _EXPTIMES and sum(sizes) <= PIECE_BYTES:
         if operations.count(_WRITE) == count <= WRITES_MAX:
             return [Writes(names, contents, sizes)]
         if operations == bytes((_ONCE, _WRITE)) * min(count // 2, WRITES_MAX) and all(arguments[::2]):
             return [Writes(names[1::2], contents[1::2], sizes[1::2], clients=names[::2], numbers=arguments[::2])]
-    rows = (
+    items = (
         (operation & ~_STAGED, name, argument, exptime, _NUMBER.unpack(content)[0] if operation & _STAGED else content)
         for operation, name, argument, exptime, content in zip(
             operations, names, arguments, exptimes, contents, strict=True
         )
     )
-    return [*_proposals_of(rows)]
+    return [*_proposals_of(items)]
 
 
-def _proposals_of(rows: Iterator[_Row]) -> list[Proposal]:
+def _proposals_of(items: Iterator[_Item]) -> list[Proposal]:
     proposals: list[Proposal] = []
     author = once = None
-    for row in rows:
-        operation, name, argument, exptime, content = row
+    for item in items:
+        operation, name, argument, exptime, content = item
         if operation == _BY:
             author = Author(name, argument)
         elif operation == _ONCE:
@@ -134,14 +134,14 @@ def _proposals_of(rows: Iterator[_Row]) -> list[Proposal]:
         elif operation == _FLAGS:
             if not proposals or proposals[-1].is_transaction:
                 raise ValueError("flags don't follow a single command")
-            proposals[-1].commands = (_with_flags_row(proposals[-1].commands[0], argument, exptime),)
+            proposals[-1].commands = (_with_flags_item(proposals[-1].commands[0], argument, exptime),)
         else:
             if operation == _TOGETHER:
-                proposal = _transaction_of([*islice(rows, argument)], argument, content)
+                proposal = _transaction_of([*islice(items, argument)], argument, content)
             elif isinstance(content, int):
-                proposal = Proposal((_command_of(row, b""),), staged=Staged(content, ()))
+                proposal = Proposal((_command_of(item, b""),), staged=Staged(content, ()))
             else:
-                proposal = Proposal((_command_of(row, content),))
+                proposal = Proposal((_command_of(item, content),))
             proposal.author, proposal.once = author, once
             proposals.append(proposal)
             author = once = None
@@ -150,22 +150,22 @@ def _proposals_of(rows: Iterator[_Row]) -> list[Proposal]:
     return proposals
 
 
-def _transaction_of(rows: Sequence[_Row], count: int, content: bytes | int) -> Proposal:
-    sizes = tuple(size if isinstance(size, int) else 0 for *_, size in rows)
-    if len(rows) != count or (isinstance(content, bytes) and len(content) != sum(sizes)):
+def _transaction_of(items: Sequence[_Item], count: int, content: bytes | int) -> Proposal:
+    sizes = tuple(size if isinstance(size, int) else 0 for *_, size in items)
+    if len(items) != count or (isinstance(content, bytes) and len(content) != sum(sizes)):
         raise ValueError("a transaction is incomplete")
     staged, whole = (Staged(content, sizes), b"") if isinstance(content, int) else (None, content)
     read = BytesIO(whole).read
-    commands = tuple(_command_of(row, read(min(size, len(whole)))) for row, size in zip(rows, sizes, strict=True))
+    commands = tuple(_command_of(item, read(min(size, len(whole)))) for item, size in zip(items, sizes, strict=True))
     return Proposal(commands, is_transaction=True, staged=staged)
 
 
-def _command_of(row: _Row, content: bytes) -> Command:
-    cls = _COMMANDS.get(row[0])
+def _command_of(item: _Item, content: bytes) -> Command:
+    cls = _COMMANDS.get(item[0])
     if cls is None:
-        raise ValueError(f"the batch has the unknown operation {row[0]}")
-    slots = zip(_LAYOUTS[cls][1:], (*row[1:4], content), strict=True)
-    fields: dict[Any, Any] = {field: value for field, value in slots if field}
+        raise ValueError(f"the batch has the unknown operation {item[0]}")
+    values = zip(_LAYOUTS[cls][1:], (*item[1:4], content), strict=True)
+    fields: dict[Any, Any] = {field: value for field, value in values if field}
     if "content" in fields:
         fields["content"] = as_content(content)
     if "exists" in fields:
@@ -174,7 +174,7 @@ def _command_of(row: _Row, content: bytes) -> Command:
     return command
 
 
-def _with_flags_row(command: Command, add: int, keep: int) -> Command:
+def _with_flags_item(command: Command, add: int, keep: int) -> Command:
     changed: dict[str, Any]
     if type(command) in (c.Write, c.Cas, c.ImportFile):
         changed = {"attributes": with_flags(add & FLAGS_MAX)}

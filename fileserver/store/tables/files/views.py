@@ -237,10 +237,10 @@ class PathView(StoreView):
 
     def _files(self) -> Iterator[tuple[bytes, File]]:
         """Return the files that are still to come. The table must not change meanwhile."""
-        return chain.from_iterable(self._runs())
+        return chain.from_iterable(self._groups())
 
-    def _runs(self) -> Iterator[Iterable[tuple[bytes, File]]]:
-        """Yield the saved files, and between them runs of unchanged ones, which take no line of Python each."""
+    def _groups(self) -> Iterator[Iterable[tuple[bytes, File]]]:
+        """Yield the saved files, and between them groups of unchanged ones, which take no line of Python each."""
         start = self._next_path
         for name in self._saved_names.irange_key(start):
             yield self._unchanged(start, path_of(name))
