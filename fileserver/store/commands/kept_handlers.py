@@ -35,7 +35,7 @@ from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.kept.dump_view import UNBROKEN, is_charged_elsewhere, is_complete, row_from
-from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, TOMBSTONE, Row
+from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, PAST, TOMBSTONE, Row
 from fileserver.store.tables.purges import Purged
 
 KeptCommand: TypeAlias = (
@@ -188,9 +188,7 @@ def _erase(purged: Purged, state: State) -> None:
 def _purge(command: Purge, state: State) -> int:
     name, index = command.name, state.kept.index
     if command.version == ANY_VERSION:
-        found = (
-            index.rows_with(name, KEPT | TOMBSTONE) if command.is_prefix else index.rows_of(name, mask=KEPT | TOMBSTONE)
-        )
+        found = index.rows_with(name, PAST) if command.is_prefix else index.rows_of(name, mask=PAST)
         rows = [*islice(found, PURGED_AT_ONCE)]
         purged = Purged(name, state.version, is_prefix=command.is_prefix)
     else:

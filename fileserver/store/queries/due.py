@@ -21,7 +21,7 @@ from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import name_of, path_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.store.state import State
-from fileserver.store.tables.kept.row import KEPT, TOMBSTONE, Row
+from fileserver.store.tables.kept.row import KEPT, PAST, TOMBSTONE, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
 _FILES_AT_ONCE: Final = 10
@@ -62,7 +62,7 @@ class Due:
     def exceeds_limits(self, row: Row, *, is_first: bool) -> bool:
         """Return whether the limits of its rule remove a row. A tombstone stays as long as an older row does."""
         rule = self._state.kept.rules.limiting(row.name, row.until if row.flags & KEPT else row.version)
-        if rule is None or not row.flags & (KEPT | TOMBSTONE):
+        if rule is None or not row.flags & PAST:
             return False
         if row.flags & TOMBSTONE:
             return is_first and bool(rule.age_us or rule.versions)

@@ -18,7 +18,7 @@ from fileserver.model.queries import ListAllVersions
 from fileserver.store.queries.past import after_entry, folder_of
 from fileserver.store.state import State
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.kept.row import CURRENT, KEPT, NULL, TOMBSTONE, Row
+from fileserver.store.tables.kept.row import CURRENT, KEPT, NULL, PAST, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 from fileserver.store.tables.purges import Purges
 
@@ -40,7 +40,7 @@ def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -
     """Yield the current version, the kept ones and the tombstones up to an id, newest first."""
     if current is not None and (row := index.row_of(name, current)).id <= last:
         yield _version_of(row, current)
-    yield from map(_version_of, index.rows_of(name, last=last, mask=KEPT | TOMBSTONE, reverse=True))
+    yield from map(_version_of, index.rows_of(name, last=last, mask=PAST, reverse=True))
 
 
 def find_version(state: State, name: Name, wanted: int) -> Version | None:

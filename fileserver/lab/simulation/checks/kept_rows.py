@@ -10,7 +10,7 @@ from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.keeping.kept import VersionKind
 from fileserver.store.store import Store
-from fileserver.store.tables.kept.row import BARE, KEPT, NULL, TOMBSTONE, Row
+from fileserver.store.tables.kept.row import BARE, KEPT, NULL, PAST, TOMBSTONE, Row
 
 
 def _unknown(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, int]]:
@@ -48,13 +48,7 @@ def check_rows(server_id: int, store: Store, model: KeptModel, blob_bytes: BlobB
 
 
 def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
-    kind = (
-        VersionKind.KEPT
-        if row.flags & KEPT
-        else VersionKind.TOMBSTONE
-        if row.flags & TOMBSTONE
-        else VersionKind.CURRENT
-    )
+    kind = {KEPT: VersionKind.KEPT, TOMBSTONE: VersionKind.TOMBSTONE}.get(row.flags & PAST, VersionKind.CURRENT)
     is_null, is_bare = bool(row.flags & NULL), bool(row.flags & BARE)
     numbers = row.id, row.version, row.since, is_null, row.client, row.until, row.until_clock_us, is_bare
     if kind is not VersionKind.KEPT:

@@ -22,7 +22,8 @@ BARE: Final = 32
 """The tombstone has removed no file. It counts as a file for quotas, because no kept version bounds such tombstones."""
 EDITED: Final = 64
 """The content of the kept version is only how it differs from the next (:mod:`fileserver.store.content.undo`)."""
-ANY_ROW: Final = CURRENT | KEPT | TOMBSTONE
+PAST: Final = KEPT | TOMBSTONE
+ANY_ROW: Final = CURRENT | PAST
 
 
 class Row(NamedTuple):
