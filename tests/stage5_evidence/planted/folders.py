@@ -16,7 +16,7 @@ from fileserver.store.commands.changes import Changes
 from fileserver.store.formats.batches import Payload
 from fileserver.store.tables.files import views
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.history.transaction_spans import TransactionSpans
+from fileserver.store.tables.history.transaction_bounds import TransactionBounds
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
@@ -49,7 +49,7 @@ class RenameSeenInHalves(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Don't record which changes were made together."""
-        return patch.object(TransactionSpans, "add", lambda *_: None)
+        return patch.object(TransactionBounds, "add", lambda *_: None)
 
 
 class RenameEscapesPermissions(BuggyServer):

@@ -52,7 +52,7 @@ from fileserver.store.tables.history.slots import (
     find_name,
     names_in,
 )
-from fileserver.store.tables.history.transaction_spans import TransactionSpans
+from fileserver.store.tables.history.transaction_bounds import TransactionBounds
 
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
 CHANGES_MIN: Final = 1000
@@ -89,7 +89,7 @@ class History:
     """How many of the first slots have no content any more."""
     lineages: LineageTable = attrs.field(factory=LineageTable, init=False)
     replaced: ReplacedTable = attrs.field(factory=ReplacedTable, init=False)
-    transactions: TransactionSpans = attrs.field(factory=TransactionSpans, init=False)
+    transactions: TransactionBounds = attrs.field(factory=TransactionBounds, init=False)
     purged: dict[int, int] = attrs.field(factory=dict, init=False)
     """Versions that an admin has removed, which mustn't be read from here either; each with the next change then."""
 

@@ -1,6 +1,6 @@
 """Which versions of the history were made at one instant: by a transaction, or by a command with several events.
 
-Only spans of two or more versions are recorded, so plain writes cost nothing. Each expiry stands alone.
+Only bounds of two or more versions are recorded, so plain writes cost nothing. Each expiry stands alone.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import attrs
 
 
 @attrs.define
-class TransactionSpans:
+class TransactionBounds:
     """The first and last versions of transactions."""
 
     bounds: array[int] = attrs.field(factory=lambda: array("Q"))
@@ -33,6 +33,6 @@ class TransactionSpans:
         """Forget the transactions that end before a version."""
         del self.bounds[: bisect_left(self.bounds, version) & ~1]
 
-    def copy(self) -> TransactionSpans:
+    def copy(self) -> TransactionBounds:
         """Return a copy."""
-        return TransactionSpans(self.bounds[:])
+        return TransactionBounds(self.bounds[:])
