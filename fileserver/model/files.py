@@ -185,13 +185,3 @@ def attributes_bytes(attributes: Attributes) -> int:
     flags = dict(attributes).get(FLAGS_ATTRIBUTE)
     size_bytes = len("".join(chain(*attributes)).encode())
     return size_bytes - (0 if flags is None else len(FLAGS_ATTRIBUTE + flags))
-
-
-def identity_of(file: File) -> int:
-    """Return the identity of a file whose metadata a mount may have predicted."""
-    return Origin(*unfold_origin(file.attributes)[1]).identity or file.identity
-
-
-def with_origin(attributes: Attributes, *, identity: int) -> Attributes:
-    """Return the attributes of a file whose metadata a mount predicts."""
-    return fold_origin(unfold_origin(attributes)[0], Origin(identity).packed)

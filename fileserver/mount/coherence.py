@@ -11,7 +11,7 @@ from fileserver.client.session import expect
 from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import EventPage
 from fileserver.model.events import EventKind
-from fileserver.model.files import FOLDER, File, Name, identity_of
+from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.queries import Log
 from fileserver.mount.interface import KernelCache, Process
 from fileserver.mount.nodes import Node, NodeTable
@@ -151,7 +151,7 @@ class Coherence:
         file = await self._describe(node) if name and name.startswith(nodes.root.name) else None
         if node is nodes.root:
             nodes.update(node, name, file or FOLDER, generation)
-        elif identity and file is not None and identity_of(file) == identity:
+        elif identity and file is not None and file.identity == identity:
             nodes.update(node, name, file, generation)
         elif identity and (found := await self._remote.find(identity)) and self._may_become(node, found.name):
             nodes.update(node, found.name, found.file, generation)

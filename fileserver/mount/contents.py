@@ -27,7 +27,7 @@ from fileserver.model.commands import (
     Truncate,
 )
 from fileserver.model.contents import as_content, size_of
-from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, File, after_edit, identity_of, merged_attributes, with_origin
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, File, Origin, after_edit, merged_attributes
 from fileserver.model.names import path_of
 from fileserver.model.values import replace
 from fileserver.mount.attributes import for_change, for_write
@@ -101,7 +101,7 @@ class Contents:
         while not node.is_gone:
             generation, name = self._nodes.generation, node.name
             found = await self._remote.read(name, offset, size)
-            if found is not None and identity_of(found[0]) == node.identity:
+            if found is not None and found[0].identity == node.identity:
                 self._nodes.update(node, name, found[0], generation)
                 return found[1]
             await self._coherence.refresh(node)
@@ -397,4 +397,4 @@ def _after(file: File, commands: list[_Edit], streamed: WrittenRange | None, ver
         if not isinstance(command, Append):
             attributes = merged_attributes(attributes, command.attributes)
     size = max(size, streamed.end if streamed else 0)
-    return File(version, file.deadline_us, size, b"", with_origin(attributes, identity=identity_of(file)), modified_us)
+    return File(version, file.deadline_us, size, b"", attributes, modified_us, Origin(file.identity).packed)

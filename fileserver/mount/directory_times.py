@@ -12,7 +12,7 @@ from typing import Final
 from fileserver.client.errors import ClientError
 from fileserver.client.session import expect
 from fileserver.model.commands import Check, Proposal, SetAttributes
-from fileserver.model.files import merged_attributes, with_origin
+from fileserver.model.files import Origin, merged_attributes
 from fileserver.mount.attributes import for_write
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import UNSAVED_SECONDS_MAX
@@ -98,7 +98,7 @@ class DirectoryTimes:
         # This bypasses the lease, so that an unknown outcome costs no locks. The check keeps a late arrival harmless.
         changes = tuple(sorted(for_write(mtime_ns).items()))
         proposal = Proposal((Check(name, marker.version), SetAttributes(name, changes)), is_transaction=True)
-        attributes = with_origin(merged_attributes(marker.attributes, changes), identity=directory.identity)
+        attributes, origin = merged_attributes(marker.attributes, changes), Origin(directory.identity).packed
         with nodes.change_in_flight(directory):
             version = expect(int, await self._session.call(proposal, _ATTEMPT_SECONDS))
-            nodes.edited(directory, marker._replace(version=version, attributes=attributes))
+            nodes.edited(directory, marker._replace(version=version, attributes=attributes, origin=origin))

@@ -10,7 +10,7 @@ import errno
 from collections.abc import Callable
 from typing import Final
 
-from fileserver.model.files import FOLDER, File, Name, identity_of
+from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.names import path_of
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.interface import LEAF_BYTES_MAX, Entry, Stat
@@ -96,7 +96,7 @@ class Listing:
     def _stat(self, name: Name, file: File, generation: int) -> Stat:
         nodes = self._nodes
         known = nodes.named(name)
-        needs_lookup = known is not None and known.is_directory and known.identity != identity_of(file)
+        needs_lookup = known is not None and known.is_directory and known.identity != file.identity
         if needs_lookup or nodes.is_outdated(name, file, generation):
             return nodes.preview(name, file)
         node = nodes.install(name, file, generation)

@@ -27,7 +27,7 @@ import attrs
 from sortedcontainers import SortedDict
 
 from fileserver.client.session import Driver
-from fileserver.model.files import FOLDER, File, Name, identity_of
+from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.names import AFTER_ALL_PATHS, path_of
 from fileserver.mount.attributes import Metadata, metadata_in
 from fileserver.mount.edits import Edits, PrivateCopy
@@ -127,7 +127,7 @@ class Node:
     @property
     def identity(self) -> int:
         """0 for a directory without a marker."""
-        return identity_of(self.file)
+        return self.file.identity
 
     @property
     def is_stale(self) -> bool:
@@ -289,7 +289,7 @@ class NodeTable:
 
     def install(self, name: Name, file: File, generation: int) -> Node | None:
         """Return the node for an answer, and update or add it. Return None if the file is known to have moved on."""
-        node = self._by_identity.get(identity_of(file))
+        node = self._by_identity.get(file.identity)
         if node is None or node.is_directory != name.endswith(b"/"):
             node = self.named(name)
             if node is None or node.file.version:
@@ -487,7 +487,7 @@ class NodeTable:
             node.name, node.file = name, file
             return
         holder = self.named(name)
-        if holder is not node or identity_of(file) != node.identity:
+        if holder is not node or file.identity != node.identity:
             self._unlist(node)
             if holder is not None and holder is not node:  # Events for this name will no longer reach the holder.
                 self._by_name.pop(name)
@@ -516,4 +516,4 @@ def _put_recent(recent: dict[Name, int], name: Name, value: int) -> None:
 
 def _inode_of(name: Name, file: File) -> int:
     """Return an inode number on which all machines agree."""
-    return identity_of(file) or 1 << 62 | int.from_bytes(blake2b(name, digest_size=7).digest())
+    return file.identity or 1 << 62 | int.from_bytes(blake2b(name, digest_size=7).digest())

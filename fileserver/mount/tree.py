@@ -26,7 +26,7 @@ from fileserver.model.commands import (
     SetAttributes,
     TransactionCommand,
 )
-from fileserver.model.files import FOLDER, File, Name, identity_of
+from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.mount.attributes import for_marker, for_new_file, for_rename
 from fileserver.mount.coherence import Coherence
@@ -79,7 +79,7 @@ class Tree:
                 generation = nodes.generation
                 name, file = await self._existing(await self._name_in(process, parent, leaf))
                 known = nodes.named(name)
-                if known is not None and known.is_directory and known.identity != identity_of(file):
+                if known is not None and known.is_directory and known.identity != file.identity:
                     await self._coherence.refresh(known)  # This tells a new marker from a new directory.
                 if (node := nodes.install(name, file, generation)) is not None:
                     return node
