@@ -17,27 +17,27 @@ from urllib.parse import quote
 import pytest
 
 from fileserver.client import Client, name_of
-from fileserver.testing import Cluster, cluster
 from tests.support.programs import Run, invoke
+from tests.support.without_raft import Server, server_without_raft
 
 FILE_BYTES_MAX = 32 << 20
 
 
 @pytest.fixture(scope="module")
-def running() -> Iterator[Cluster]:
-    with cluster(max_file_bytes=FILE_BYTES_MAX) as started:
+def running() -> Iterator[Server]:
+    with server_without_raft(max_file_bytes=FILE_BYTES_MAX) as started:
         yield started
 
 
 @pytest.fixture
-def client(running: Cluster) -> Iterator[Client]:
+def client(running: Server) -> Iterator[Client]:
     with Client(running.servers) as opened:
         yield opened
         opened.delete_all("t/")
 
 
 @pytest.fixture
-def fs(running: Cluster, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+def fs(running: Server, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     monkeypatch.chdir(tmp_path)
     return lambda *arguments: invoke("fs", "--servers", running.servers[0], *arguments)
 
@@ -84,12 +84,12 @@ def write(client: Client, files: dict[str, bytes]) -> None:
         client.write(name_of(path), content)
 
 
-def command_for(running: Cluster, *arguments: str) -> list[str]:
+def command_for(running: Server, *arguments: str) -> list[str]:
     """Return the command that runs ``bin/fs`` as a process."""
     return [sys.executable, "-m", "fileserver.cli", "fs", "--servers", running.servers[0], *arguments]
 
 
-def s3(running: Cluster, method: str, path: str, content: bytes = b"", **headers: str) -> dict[str, str]:
+def s3(running: Server, method: str, path: str, content: bytes = b"", **headers: str) -> dict[str, str]:
     """Send a request to the S3 port, and return the headers of its successful response."""
     with closing(HTTPConnection(str(running.address(port="s3")), timeout=60)) as connection:
         named = {key.replace("_", "-"): value for key, value in headers.items()}

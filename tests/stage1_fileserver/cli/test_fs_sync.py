@@ -17,7 +17,6 @@ import anycrc
 import pytest
 
 from fileserver.client import Client
-from fileserver.testing import Cluster, cluster
 from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
     FILE_BYTES_MAX,
     changes,
@@ -33,6 +32,7 @@ from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
 from tests.support.processes import Process
 from tests.support.programs import Run, awaited, invoke, typed
 from tests.support.trees import contents, described, make_files, make_real_tree
+from tests.support.without_raft import Server, server_without_raft
 
 # ruff: noqa: F811
 
@@ -220,7 +220,7 @@ def test_exec_runs_only_after_changes_and_its_failure_counts(fs: Run, client: Cl
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-def test_an_interrupted_get_leaves_no_half_file(fs: Run, client: Client, running: Cluster, number: int) -> None:
+def test_an_interrupted_get_leaves_no_half_file(fs: Run, client: Client, running: Server, number: int) -> None:
     content = os.urandom(1 << 20) * 16
     client.write("t/f", content)
     command = command_for(running, "get", "t/", "out")
@@ -236,7 +236,7 @@ def test_an_interrupted_get_leaves_no_half_file(fs: Run, client: Client, running
     assert contents(Path("out")) == {"f": content}
 
 
-def test_a_terminal_shows_a_progress_bar(fs: Run, running: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_terminal_shows_a_progress_bar(fs: Run, running: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", "xterm")
     make_files(Path("in"), {"a": b"1", "b": b"2"})
     status, shown = typed(b"", "fs", "--servers", running.servers[0], "put", "in", "t/")
@@ -245,7 +245,7 @@ def test_a_terminal_shows_a_progress_bar(fs: Run, running: Cluster, monkeypatch:
 
 
 def test_follow_waits_for_its_folder_and_runs_no_command_while_a_file_is_missing(
-    fs: Run, client: Client, running: Cluster
+    fs: Run, client: Client, running: Server
 ) -> None:
     make_files(Path("out"), {"b/in the way": b""})
     command = command_for(running, "get", "t/", "out")
@@ -264,7 +264,7 @@ def test_follow_waits_for_its_folder_and_runs_no_command_while_a_file_is_missing
 def test_put_deletes_nothing_if_a_file_is_denied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     make_files(tmp_path, {"open/f": b"x", "closed/f": b"x"})
     tmp_path.chmod(0o755)
-    with cluster() as own, Client(own.servers, auth=own.operator) as operator:
+    with server_without_raft() as own, Client(own.servers, auth=own.operator) as operator:
         operator.users.add("root", admin=[""])
         monkeypatch.setenv("QUINTET_TOKEN", operator.users.add("anna", read=["t/"], write=["t/open/"]))
         operator.users.remove("anyone")
@@ -433,7 +433,7 @@ def test_a_new_mode_does_not_reach_another_hard_link(fs: Run, client: Client) ->
     assert (modes("snapshot")["."], modes("out")["f"]) == ("600", "644")
 
 
-def test_the_modes_of_s3fs_are_understood(fs: Run, running: Cluster, client: Client) -> None:
+def test_the_modes_of_s3fs_are_understood(fs: Run, running: Server, client: Client) -> None:
     client.write("t/", b"")
     for path, mode in {"secret": 0o100600, "tool": 0o100700, "link": 0o120777}.items():
         s3(running, "PUT", f"t/{path}", b"secret", x_amz_meta_mode=str(mode))
@@ -445,7 +445,7 @@ def test_the_modes_of_s3fs_are_understood(fs: Run, running: Cluster, client: Cli
     assert changes(fs("put", "out", "t/", "--json")) == []
 
 
-def test_put_stores_a_private_mode_that_another_writer_has_left_out(fs: Run, running: Cluster, client: Client) -> None:
+def test_put_stores_a_private_mode_that_another_writer_has_left_out(fs: Run, running: Server, client: Client) -> None:
     make_files(Path("in"), {"f": b"x"})
     os.utime("in/f", (5, 5))
     client.write("t/", b"")
@@ -459,7 +459,7 @@ def test_put_stores_a_private_mode_that_another_writer_has_left_out(fs: Run, run
     assert (contents(Path("out")), modes("out")["f"]) == ({"f": b"y"}, "600")
 
 
-def test_files_from_put_are_as_good_in_s3_as_any_others(fs: Run, running: Cluster) -> None:
+def test_files_from_put_are_as_good_in_s3_as_any_others(fs: Run, running: Server) -> None:
     files = {"index.HTML": b"<p>", "large.png": os.urandom(3 << 20), "a.tar.gz": b"", "README": b"x"}
     make_files(Path("in"), files)
     fs("put", "in", "t/")
@@ -472,7 +472,7 @@ def test_files_from_put_are_as_good_in_s3_as_any_others(fs: Run, running: Cluste
 
 
 @pytest.mark.skipif(not shutil.which("rclone"), reason="rclone isn't installed")
-def test_rclone_and_put_understand_each_other(fs: Run, running: Cluster, client: Client) -> None:
+def test_rclone_and_put_understand_each_other(fs: Run, running: Server, client: Client) -> None:
     def rclone(*arguments: str) -> str:
         options = [f"--s3-endpoint=http://{running.address(port='s3')}", "--s3-provider=Other", "--config=/dev/null"]
         options += ["--s3-access-key-id=key", "--s3-secret-access-key=secret"]
@@ -538,7 +538,7 @@ def test_an_empty_cluster_is_no_error_but_deletes_nothing(fs: Run) -> None:
 
 
 @pytest.mark.parametrize("arguments", [("put", "in", "t/"), ("get", "t/", "out")])
-def test_an_interruption_says_what_was_done(fs: Run, running: Cluster, arguments: tuple[str, ...]) -> None:
+def test_an_interruption_says_what_was_done(fs: Run, running: Server, arguments: tuple[str, ...]) -> None:
     make_files(Path("in"), {f"{number:0250}": b"" for number in range(400)})
     if arguments[0] == "get":
         fs("put", "in", "t/")
@@ -551,7 +551,7 @@ def test_an_interruption_says_what_was_done(fs: Run, running: Cluster, arguments
     assert not [*Path().glob("out/.*")]
 
 
-def test_follow_deletes_the_last_files_if_they_were_deleted(fs: Run, client: Client, running: Cluster) -> None:
+def test_follow_deletes_the_last_files_if_they_were_deleted(fs: Run, client: Client, running: Server) -> None:
     write(client, {"t/d/a": b"", "t/d/b": b"", "t/f": b""})
     with Process(command_for(running, "get", "t/d", "t/f", "out", "--follow", "--delete")) as process:
         awaited(lambda: contents(Path("out")).keys() == {"d/a", "d/b", "f"}, process)
@@ -562,7 +562,7 @@ def test_follow_deletes_the_last_files_if_they_were_deleted(fs: Run, client: Cli
         process.terminate()
 
 
-def test_follow_forces_only_its_first_download(fs: Run, client: Client, running: Cluster) -> None:
+def test_follow_forces_only_its_first_download(fs: Run, client: Client, running: Server) -> None:
     write(client, {"t/a": b""})
     fs("get", "t/", "out")
     with Process(command_for(running, "get", "t/", "out", "--follow", "--force"), stdout=subprocess.PIPE) as process:
@@ -575,7 +575,7 @@ def test_follow_forces_only_its_first_download(fs: Run, client: Client, running:
 def test_get_keeps_the_files_that_the_user_may_no_longer_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     make_files(Path("out"), {"t/hidden": b"x"})
-    with cluster() as own, Client(own.servers, auth=own.operator) as operator:
+    with server_without_raft() as own, Client(own.servers, auth=own.operator) as operator:
         operator.users.add("root", admin=[""])
         monkeypatch.setenv("QUINTET_TOKEN", operator.users.add("anna", read=["t/open/"]))
         operator.users.remove("anyone")
@@ -591,7 +591,7 @@ def test_get_keeps_the_files_that_the_user_may_no_longer_read(tmp_path: Path, mo
 
 
 def test_a_new_follower_of_an_empty_folder_needs_the_history_to_delete(
-    fs: Run, client: Client, running: Cluster
+    fs: Run, client: Client, running: Server
 ) -> None:
     make_files(Path("out"), {"not restored yet": b"x"})
     write(client, {"t/": b""})

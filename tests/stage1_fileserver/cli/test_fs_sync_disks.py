@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from fileserver.testing import Cluster
 from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
     changes,
     client,
@@ -26,19 +25,20 @@ from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
 )
 from tests.support.programs import Run
 from tests.support.trees import contents, make_files
+from tests.support.without_raft import Server
 
 # ruff: noqa: F811
 
 needs_strace = pytest.mark.skipif(not shutil.which("strace"), reason="strace isn't installed")
 
 
-def traced(running: Cluster, options: list[str], *arguments: str) -> subprocess.CompletedProcess[bytes]:
+def traced(running: Server, options: list[str], *arguments: str) -> subprocess.CompletedProcess[bytes]:
     """Run ``bin/fs`` under strace, which writes to the file ``calls``."""
     command = ["strace", "-fy", "--seccomp-bpf", "-o", "calls", *options, *command_for(running, *arguments)]
     return subprocess.run(command, capture_output=True, check=False)
 
 
-def unprivileged(running: Cluster, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+def unprivileged(running: Server, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     """Run ``bin/fs`` so that permissions apply to it, even if we are root."""
     plain = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
     return subprocess.run([*plain, *command_for(running, *arguments)], capture_output=True, check=False)
@@ -46,7 +46,7 @@ def unprivileged(running: Cluster, *arguments: str) -> subprocess.CompletedProce
 
 @needs_strace
 @pytest.mark.parametrize("count", [1, 200])
-def test_content_is_flushed_before_it_gets_its_name(fs: Run, running: Cluster, client: Client, count: int) -> None:
+def test_content_is_flushed_before_it_gets_its_name(fs: Run, running: Server, client: Client, count: int) -> None:
     with client.transaction() as transaction:
         for number in range(count):
             transaction.write(f"t/d/{number}", b"x")
@@ -71,7 +71,7 @@ def test_content_is_flushed_before_it_gets_its_name(fs: Run, running: Cluster, c
 
 
 @needs_strace
-def test_a_failed_flush_keeps_the_old_content(fs: Run, running: Cluster, client: Client) -> None:
+def test_a_failed_flush_keeps_the_old_content(fs: Run, running: Server, client: Client) -> None:
     old = {str(number): b"old" for number in range(40)}
     make_files(Path("out"), old)
     write(client, {f"t/{path}": b"newer" for path in old})
@@ -81,7 +81,7 @@ def test_a_failed_flush_keeps_the_old_content(fs: Run, running: Cluster, client:
 
 
 @needs_strace
-def test_refused_modes_and_times_are_reported_once(fs: Run, running: Cluster) -> None:
+def test_refused_modes_and_times_are_reported_once(fs: Run, running: Server) -> None:
     files = {"a": b"1", "d/b": b"2", "secret": b"3"}
     make_files(Path("in"), files)
     Path("in/secret").chmod(0o600)
@@ -108,7 +108,7 @@ def test_a_replaced_file_keeps_its_owner_and_group(fs: Run, client: Client) -> N
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_another_group_does_not_get_the_permissions_of_a_lost_one(fs: Run, running: Cluster, client: Client) -> None:
+def test_another_group_does_not_get_the_permissions_of_a_lost_one(fs: Run, running: Server, client: Client) -> None:
     make_files(Path("out"), {"key": b"old"})
     try:
         os.setxattr("out/key", "user.test", b"")
@@ -135,7 +135,7 @@ def test_a_replaced_file_keeps_its_access_control_list(fs: Run, client: Client) 
     assert os.getxattr("out/key", "system.posix_acl_access") == acl
 
 
-def test_single_files_need_no_permission_to_list_their_directory(fs: Run, running: Cluster) -> None:
+def test_single_files_need_no_permission_to_list_their_directory(fs: Run, running: Server) -> None:
     make_files(Path("private"), {"key": b"x"})
     Path("private").chmod(0o300)
     for arguments in (("put", "private/key", "t/"), ("get", "t/key", "private/copy")):
@@ -144,14 +144,14 @@ def test_single_files_need_no_permission_to_list_their_directory(fs: Run, runnin
     assert Path("private/copy").read_bytes() == b"x"
 
 
-def test_an_unreadable_source_deletes_nothing(fs: Run, running: Cluster, client: Client) -> None:
+def test_an_unreadable_source_deletes_nothing(fs: Run, running: Server, client: Client) -> None:
     make_files(Path("in"), {"f": b"x"})
     write(client, {"t/f": b"x"})
     Path("in").chmod(0o300)
     assert (unprivileged(running, "put", "in", "t/", "--delete").returncode, paths(client)) == (2, ["t/f"])
 
 
-def test_read_only_directories_are_filled_and_stay_read_only(fs: Run, running: Cluster, client: Client) -> None:
+def test_read_only_directories_are_filled_and_stay_read_only(fs: Run, running: Server, client: Client) -> None:
     client.write("t/d/", b"", attributes={"mode": "40555"})
     for name in ("first", "second"):
         client.write(f"t/d/{name}", b"x")
@@ -202,7 +202,7 @@ def test_a_trip_over_exfat_changes_no_mode_and_loses_no_link(fs: Run, exfat: Pat
 
 @pytest.mark.parametrize(("name", "mode"), [("unreadable", 0), ("bad\udcff", 0o755)])
 def test_put_keeps_the_only_copy_of_what_was_renamed(
-    fs: Run, running: Cluster, client: Client, name: str, mode: int
+    fs: Run, running: Server, client: Client, name: str, mode: int
 ) -> None:
     make_files(Path("in"), {"old/f": b"x", "other": b"x"})
     fs("put", "in", "t/")

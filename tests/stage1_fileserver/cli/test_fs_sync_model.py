@@ -22,10 +22,10 @@ from hypothesis import HealthCheck, Phase, given, note, settings
 from hypothesis import strategies as st
 
 from fileserver.client import Client
-from fileserver.testing import Cluster
 from tests.stage1_fileserver.cli.syncing import client, exfat, running, s3  # noqa: F401 - fixtures
 from tests.support.effort import examples, first
 from tests.support.programs import invoke
+from tests.support.without_raft import Server
 
 # ruff: noqa: F811
 
@@ -174,7 +174,7 @@ def file_system(quirk: str, killed_after: int | None) -> Iterator[None]:
 
 
 class World:
-    def __init__(self, running: Cluster, client: Client, home: Path, disk: Path, quirk: str) -> None:
+    def __init__(self, running: Server, client: Client, home: Path, disk: Path, quirk: str) -> None:
         self.running, self.client, self.quirk = running, client, quirk
         self.source, self.target, self.disk = home / "source", disk / "target", disk
         self.ignores_case = quirk in ("ignores case", "exFAT")
@@ -348,7 +348,7 @@ class World:
 
 
 def test_the_next_get_removes_what_a_killed_one_has_left(
-    running: Cluster, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    running: Server, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(globals(), "note", print)  # This test has no random examples.
     left = 0
@@ -366,7 +366,7 @@ def test_the_next_get_removes_what_a_killed_one_has_left(
 @pytest.mark.timeout(0 if EXAMPLES else None)
 @pytest.mark.parametrize("quirk", first(2, ["POSIX", "ignores case", "rounds times", "refuses chmod", "exFAT"]))
 def test_put_and_get_follow_the_model(
-    running: Cluster, client: Client, tmp_path: Path, request: pytest.FixtureRequest, quirk: str
+    running: Server, client: Client, tmp_path: Path, request: pytest.FixtureRequest, quirk: str
 ) -> None:
     disks = request.getfixturevalue("exfat") if quirk == "exFAT" else tmp_path
 

@@ -1,9 +1,8 @@
-"""S3's objects, buckets and listings, with boto3 and one real server."""
+"""S3's objects, buckets and listings, with boto3 and a standalone server."""
 
 import hashlib
 import http.client
 import itertools
-import json
 import random
 import re
 import urllib.request
@@ -19,16 +18,16 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from fileserver import testing
 from fileserver.client import Client
+from tests.support.without_raft import server_without_raft
 
 FILE_BYTES_MAX = 24 << 20
 BUCKETS = (f"bucket-{number}" for number in itertools.count())
 
 
-def s3_client(cluster, user="any", secret="any", server_id=1):
+def s3_client(server, user="any", secret="any", server_id=1):
     config = Config(retries={"total_max_attempts": 1}, max_pool_connections=16, proxies={})
-    url = f"http://{cluster.address(server_id, 's3')}"
+    url = f"http://{server.address(server_id, 's3')}"
     keys = {"aws_access_key_id": user, "aws_secret_access_key": secret}
     return boto3.client("s3", "us-east-1", endpoint_url=url, config=config, **keys)
 
@@ -62,14 +61,14 @@ def error_of(method, *arguments, **keywords):
 
 
 @pytest.fixture(scope="module")
-def cluster():
-    with testing.cluster(max_file_bytes=FILE_BYTES_MAX, history_bytes=1024) as running:
+def server():
+    with server_without_raft(max_file_bytes=FILE_BYTES_MAX, history_bytes=1024) as running:
         yield running
 
 
 @pytest.fixture(scope="module")
-def s3(cluster):
-    with closing(s3_client(cluster)) as client:
+def s3(server):
+    with closing(s3_client(server)) as client:
         yield client
 
 
@@ -81,14 +80,14 @@ def bucket(s3):
 
 
 @pytest.fixture
-def files(cluster):
-    with Client(cluster.servers) as client:
+def files(server):
+    with Client(server.servers) as client:
         yield client
 
 
-def raw(cluster, method, path, headers=(), body=None):
+def raw(server, method, path, headers=(), body=None):
     """Return the status, headers and body of the response to an unsigned request."""
-    with closing(http.client.HTTPConnection(str(cluster.address(1, "s3")), timeout=60)) as connection:
+    with closing(http.client.HTTPConnection(str(server.address(1, "s3")), timeout=60)) as connection:
         connection.request(method, path, body, dict(headers))
         response = connection.getresponse()
         return response.status, response.headers, response.read()
@@ -112,22 +111,6 @@ def test_an_object_keeps_its_content_and_headers(bucket, files):
     assert "y" not in overridden["ResponseMetadata"]["HTTPHeaders"]
 
 
-def test_a_copy_obeys_a_limit_that_was_lowered():
-    with testing.cluster(max_file_bytes=2048) as running:
-        with Client(running.servers) as files:
-            files.write("old/large", bytes(1025))
-            files.write("old/small", bytes(1024))
-        config = running.directory / "cluster.json"
-        config.write_text(json.dumps(json.loads(config.read_text()) | {"max_file_bytes": 1024}))
-        running.restart()
-        with closing(s3_client(running)) as client:
-            old = Bucket(client, "old")
-            assert error_of(old.copy_object, Key="copy", CopySource="old/large") == "EntityTooLarge"
-            old.copy_object(Key="fits", CopySource="old/small")
-            old.copy_object(Key="large", CopySource="old/large", MetadataDirective="REPLACE")  # Nothing grows.
-            assert old.keys() == ["fits", "large", "small"]
-
-
 def test_appending_drops_the_md5_and_the_checksum(bucket, files):
     bucket.put("log", b"one", Metadata={"md5chksum": "old", "kept": "yes"})
     assert bucket.head_object(Key="log", ChecksumMode="ENABLED")["ChecksumCRC32"]
@@ -146,10 +129,10 @@ def test_attributes_that_no_header_can_carry_do_no_harm(bucket, files):
     assert (answer["Body"].read(), answer["Metadata"]) == (b"x", {"line": "=?UTF-8?B?MQoy?="})
 
 
-def test_browsers_cannot_run_an_uploaded_page(cluster, bucket):
+def test_browsers_cannot_run_an_uploaded_page(server, bucket):
     bucket.put("page.html", b"<script>alert(1)</script>", ContentType="text/html")
-    _, headers, _ = raw(cluster, "GET", f"/{bucket.name}/page.html")
-    with urllib.request.urlopen(f"{cluster.url()}/files/{bucket.name}/page.html") as response:
+    _, headers, _ = raw(server, "GET", f"/{bucket.name}/page.html")
+    with urllib.request.urlopen(f"{server.url()}/files/{bucket.name}/page.html") as response:
         assert response.headers["Content-Type"].startswith("text/plain")
         for each in (headers, response.headers):
             assert each["Content-Security-Policy"].startswith("sandbox;")
@@ -189,7 +172,7 @@ def test_parts_and_attributes(bucket, files):
     assert bucket.get_object_tagging(Key="k")["TagSet"] == []
 
 
-def test_errors_have_amazons_fields(cluster, bucket):
+def test_errors_have_amazons_fields(server, bucket):
     with pytest.raises(ClientError) as caught:
         bucket.get("<missing>")
     response = caught.value.response
@@ -198,27 +181,27 @@ def test_errors_have_amazons_fields(cluster, bucket):
     assert error_of(bucket.put, "k" * 1024) == "KeyTooLongError"
     assert error_of(bucket.put, "k", Metadata={"a": "x" * 2048}) == "MetadataTooLarge"
     assert error_of(bucket.get, "k", VersionId="3") == "InvalidArgument"
-    assert raw(cluster, "GET", f"/{bucket.name}/%ff")[0] == 400
-    assert raw(cluster, "PATCH", f"/{bucket.name}/k")[0] == 405
-    assert raw(cluster, "POST", f"/{bucket.name}?delete", body=b"<Delete>")[0] == 400
+    assert raw(server, "GET", f"/{bucket.name}/%ff")[0] == 400
+    assert raw(server, "PATCH", f"/{bucket.name}/k")[0] == 405
+    assert raw(server, "POST", f"/{bucket.name}?delete", body=b"<Delete>")[0] == 400
 
 
-def test_an_upload_that_would_be_misunderstood_changes_nothing(cluster, bucket):
+def test_an_upload_that_would_be_misunderstood_changes_nothing(server, bucket):
     bucket.put("key", b"whole")
     path = f"/{bucket.name}/key"
-    with closing(http.client.HTTPConnection(str(cluster.address(1, "s3")), timeout=60)) as connection:
+    with closing(http.client.HTTPConnection(str(server.address(1, "s3")), timeout=60)) as connection:
         connection.putrequest("PUT", path)
         connection.endheaders()
         assert connection.getresponse().status == 411
-    assert raw(cluster, "PUT", path, {"Content-Range": "bytes 4-4/5"}, b"e")[0] == 501
-    assert raw(cluster, "PUT", f"{path}?content-md5={'A' * 22}%3D%3D", body=b"other")[0] == 400
+    assert raw(server, "PUT", path, {"Content-Range": "bytes 4-4/5"}, b"e")[0] == 501
+    assert raw(server, "PUT", f"{path}?content-md5={'A' * 22}%3D%3D", body=b"other")[0] == 400
     bucket.put("source", b"other")
     ranged = {"x-amz-copy-source": f"{bucket.name}/source", "x-amz-copy-source-range": "bytes=0-1"}
-    assert raw(cluster, "PUT", path, ranged)[0] == 501
+    assert raw(server, "PUT", path, ranged)[0] == 501
     assert bucket.get("key") == b"whole"
 
 
-def test_what_is_not_supported_is_refused(cluster, bucket):
+def test_what_is_not_supported_is_refused(server, bucket):
     bucket.put("k", b"kept", ACL="private", StorageClass="STANDARD")
     for more in (
         {"ACL": "public-read"},
@@ -237,14 +220,14 @@ def test_what_is_not_supported_is_refused(cluster, bucket):
         (bucket.get_object_torrent, {"Key": "k"}),
     ):
         assert error_of(method, **more) == "NotImplemented", more
-    assert raw(cluster, "PUT", f"/{bucket.name}/k?invented", body=b"x")[0] == 501
-    assert raw(cluster, "DELETE", f"/{bucket.name}", {"If-Match": "*"})[0] == 501
-    assert raw(cluster, "GET", f"/{bucket.name}/k?x-id=GetObject&nocache=1")[2] == b"kept"
+    assert raw(server, "PUT", f"/{bucket.name}/k?invented", body=b"x")[0] == 501
+    assert raw(server, "DELETE", f"/{bucket.name}", {"If-Match": "*"})[0] == 501
+    assert raw(server, "GET", f"/{bucket.name}/k?x-id=GetObject&nocache=1")[2] == b"kept"
     policy = bucket.get_object_acl(Key="k")
     bucket.put_object_acl(Key="k", AccessControlPolicy={"Owner": policy["Owner"], "Grants": policy["Grants"]})
 
 
-def test_asking_for_what_happens_anyway_succeeds(cluster, bucket):
+def test_asking_for_what_happens_anyway_succeeds(server, bucket):
     owner = bucket.get_bucket_acl()["Owner"]["ID"]
     bucket.create_bucket(ObjectOwnership="BucketOwnerPreferred", ObjectLockEnabledForBucket=False)
     for more in (
@@ -261,14 +244,14 @@ def test_asking_for_what_happens_anyway_succeeds(cluster, bucket):
     bucket.put_bucket_notification_configuration(NotificationConfiguration={})
     bucket.put_bucket_request_payment(RequestPaymentConfiguration={"Payer": "BucketOwner"})
     for_uploads = {"x-amz-acl": "public-read", "x-amz-storage-class": "GLACIER"}
-    assert raw(cluster, "GET", f"/{bucket.name}/k?id=7", for_uploads)[2] == b"kept"
-    assert raw(cluster, "DELETE", f"/{bucket.name}/k?id=7")[0] == 501
-    assert raw(cluster, "DELETE", f"/{bucket.name}/k", for_uploads)[0] == 204
+    assert raw(server, "GET", f"/{bucket.name}/k?id=7", for_uploads)[2] == b"kept"
+    assert raw(server, "DELETE", f"/{bucket.name}/k?id=7")[0] == 501
+    assert raw(server, "DELETE", f"/{bucket.name}/k", for_uploads)[0] == 204
 
 
 @pytest.mark.parametrize(("path", "allowed"), [("/", "GET"), ("/b/k", "GET, HEAD, PUT, DELETE")])
-def test_a_wrong_method_is_told_the_right_ones(cluster, path, allowed):
-    status, headers, _ = raw(cluster, "PATCH", path)
+def test_a_wrong_method_is_told_the_right_ones(server, path, allowed):
+    status, headers, _ = raw(server, "PATCH", path)
     assert (status, headers["Allow"]) == (405, allowed)
 
 
@@ -374,10 +357,10 @@ def test_one_of_many_conditional_changes_wins(bucket):
         assert winners(lambda _, **more: bucket.delete_object(Key="k", **more), IfMatch=etag) == 1
 
 
-def test_a_document_with_too_many_elements_is_refused(cluster, bucket):
+def test_a_document_with_too_many_elements_is_refused(server, bucket):
     bucket.put("key")
     document = b"<Delete><Object><Key>key</Key></Object>%b</Delete>" % (b"<a/>" * 300_000)
-    status, _, body = raw(cluster, "POST", f"/{bucket.name}?delete", body=document)
+    status, _, body = raw(server, "POST", f"/{bucket.name}?delete", body=document)
     assert (status, b"MalformedXML" in body, bucket.keys()) == (400, True, ["key"])
 
 
@@ -397,9 +380,9 @@ def test_deleting_many(bucket):
     assert bucket.keys() == ["d"]
 
 
-def test_a_plus_in_the_source_of_a_copy_is_a_space(cluster, bucket):
+def test_a_plus_in_the_source_of_a_copy_is_a_space(server, bucket):
     bucket.put("a b+c", b"content")
-    assert raw(cluster, "PUT", f"/{bucket.name}/copy", {"x-amz-copy-source": f"{bucket.name}/a+b%2Bc"})[0] == 200
+    assert raw(server, "PUT", f"/{bucket.name}/copy", {"x-amz-copy-source": f"{bucket.name}/a+b%2Bc"})[0] == 200
     assert bucket.get("copy") == b"content"
 
 
@@ -561,8 +544,8 @@ def test_listings_at_their_limits(bucket, files):
 
 
 def test_permissions_and_quotas():
-    with testing.cluster() as cluster, Client(cluster.servers, auth=cluster.operator(cluster.address())) as operator:
-        stranger = Bucket(s3_client(cluster), "shared")
+    with server_without_raft() as server, Client(server.servers, auth=server.operator(server.address())) as operator:
+        stranger = Bucket(s3_client(server), "shared")
         stranger.create_bucket()
         stranger.put("public/k", b"x")
         operator.users.add("root", admin=[""])
@@ -571,7 +554,7 @@ def test_permissions_and_quotas():
         operator.users.remove("anyone")
         operator.users.set_quota("shared/anna/", bytes_max=10)
         anna, bert = (
-            Bucket(s3_client(cluster, each, operator.users.new_key(each)), "shared") for each in ("anna", "bert")
+            Bucket(s3_client(server, each, operator.users.new_key(each)), "shared") for each in ("anna", "bert")
         )
         anna.put("anna/k", b"12345678")  # The gateway still believes that there are no users.
         assert error_of(anna.put, "anna/more", b"123") == "QuotaExceeded"
@@ -583,13 +566,3 @@ def test_permissions_and_quotas():
         assert answer["Deleted"] == [{"Key": "anna/k"}]
         assert [each["Code"] for each in answer["Errors"]] == ["AccessDenied"] * 2
         assert anna.keys() == ["public/k"]
-
-
-def test_a_server_that_does_not_forward_redirects_to_the_leader():
-    with testing.cluster(2, forward=False, election_timeout_ms=[2500, 3000]) as cluster:
-        follower, leader = sorted((1, 2), key=cluster.leader().__eq__)
-        with closing(s3_client(cluster, server_id=follower)) as s3, pytest.raises(ClientError) as refusal:
-            s3.get_object(Bucket="bucket", Key="a b")
-        assert refusal.value.response["Error"]["Code"] == "TemporaryRedirect"
-        headers = refusal.value.response["ResponseMetadata"]["HTTPHeaders"]
-        assert headers["location"] == f"http://{cluster.address(leader, 's3')}/bucket/a%20b"

@@ -1,4 +1,4 @@
-"""CORS rules, and which requests from pages of other sites a real server serves."""
+"""CORS rules, and which requests from pages of other sites a standalone server serves."""
 
 from contextlib import closing
 from http.client import HTTPConnection
@@ -10,8 +10,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
-from fileserver.testing import cluster
 from tests.support.gateway import Answer
+from tests.support.without_raft import server_without_raft
 
 APP = "https://app.example"
 PAGE = {"Origin": APP, "Sec-Fetch-Site": "cross-site"}
@@ -24,7 +24,7 @@ PUBLIC = (
 
 @pytest.fixture(scope="module")
 def servers():
-    with pytest.MonkeyPatch.context() as patch, cluster() as running:
+    with pytest.MonkeyPatch.context() as patch, server_without_raft() as running:
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         yield running
 

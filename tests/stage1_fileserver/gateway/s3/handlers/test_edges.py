@@ -17,27 +17,27 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 
-from fileserver import testing
 from fileserver.client import Client
 from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, raw, s3_client
+from tests.support.without_raft import server_without_raft
 
 MIB = 1 << 20
 
 
 @pytest.fixture(scope="module")
-def cluster():
+def server():
     with (
         pytest.MonkeyPatch.context() as patch,
-        testing.cluster(http_hosts=["example.com", "S3.example.com"]) as running,
+        server_without_raft(http_hosts=["example.com", "S3.example.com"]) as running,
     ):
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         yield running
 
 
 @pytest.fixture
-def files(cluster):
+def files(server):
     """The operator of a cluster without users, which has the file ``b/k`` and no other."""
-    with Client(cluster.servers, auth=cluster.operator) as client:
+    with Client(server.servers, auth=server.operator) as client:
         client.users.remove_all()
         for prefix in {each.path[0] for each in client.list()}:
             client.delete_all(prefix)
@@ -46,8 +46,8 @@ def files(cluster):
 
 
 @pytest.fixture
-def s3(cluster):
-    with closing(s3_client(cluster)) as client:
+def s3(server):
+    with closing(s3_client(server)) as client:
         yield client
 
 
@@ -62,9 +62,9 @@ def add_user(files, name="anna", **permissions):
     return name, files.users.new_key(name)
 
 
-def begin(cluster, line, *headers):
+def begin(server, line, *headers):
     """Send the head of a request, and return the socket."""
-    host, _, port = str(cluster.address(1, "s3")).rpartition(":")
+    host, _, port = str(server.address(1, "s3")).rpartition(":")
     connection = socket.create_connection((host, int(port)), 60)
     connection.sendall("\r\n".join((f"{line} HTTP/1.1", f"Host: {host}:{port}", *headers, "", "")).encode())
     return connection
@@ -82,8 +82,8 @@ def first_status(connection):
     ],
     ids=["without a host", "chunked in HTTP/1.0"],
 )
-def test_a_request_that_contradicts_its_version_of_http_is_refused(cluster, files, sent):
-    host, _, port = str(cluster.address(1, "s3")).rpartition(":")
+def test_a_request_that_contradicts_its_version_of_http_is_refused(server, files, sent):
+    host, _, port = str(server.address(1, "s3")).rpartition(":")
     with socket.create_connection((host, int(port)), 60) as connection, HTTPResponse(connection) as response:
         connection.sendall(sent)
         response.begin()
@@ -108,25 +108,25 @@ def test_a_request_that_contradicts_its_version_of_http_is_refused(cluster, file
         ("[::1]:80", "b/k"),
     ],
 )
-def test_the_host_chooses_the_bucket(cluster, files, host, name):
+def test_the_host_chooses_the_bucket(server, files, host, name):
     everything = {"b/k", "b/other", "my.photos/b/k", "my.photos/other", "photos/b/k", "photos/other", "s3/b/k"}
     for each in everything:
         files.write(each, each)
-    assert raw(cluster, "GET", "/b/k", {"Host": host})[2] == name.encode()
-    assert raw(cluster, "DELETE", "/b/k", {"Host": host})[0] == 204
+    assert raw(server, "GET", "/b/k", {"Host": host})[2] == name.encode()
+    assert raw(server, "DELETE", "/b/k", {"Host": host})[0] == 204
     assert {*names(files)} == everything - {name}
 
 
 @pytest.mark.parametrize(
     ("host", "status"), [("b.notexample.com", 403), ("b.localhost.evil", 403), ("b/k.localhost", 400)]
 )
-def test_other_hosts_are_refused(cluster, files, host, status):
-    assert raw(cluster, "DELETE", "/b/k", {"Host": host})[0] == status
+def test_other_hosts_are_refused(server, files, host, status):
+    assert raw(server, "DELETE", "/b/k", {"Host": host})[0] == status
     assert names(files) == ["b/k"]
 
 
 def test_a_star_allows_all_hosts_but_ends_no_bucket():
-    with testing.cluster(http_hosts=["*"]) as anywhere, Client(anywhere.servers) as client:
+    with server_without_raft(http_hosts=["*"]) as anywhere, Client(anywhere.servers) as client:
         assert raw(anywhere, "PUT", "/", {"Host": "photos.localhost"})[0] == 200
         assert raw(anywhere, "PUT", "/a", {"Host": "photos.localhost"}, b"")[0] == 200
         assert raw(anywhere, "PUT", "/photos/b", {"Host": "files.example.org"}, b"")[0] == 200
@@ -134,7 +134,7 @@ def test_a_star_allows_all_hosts_but_ends_no_bucket():
 
 
 @pytest.mark.parametrize("signature", ["s3v4", "s3"])
-def test_signatures_cover_the_bucket_in_the_host(cluster, files, signature):
+def test_signatures_cover_the_bucket_in_the_host(server, files, signature):
     user, key = add_user(files, write=[""])
     config = Config(signature_version=signature, s3={"addressing_style": "virtual"}, proxies={})
     keys = {"aws_access_key_id": user, "aws_secret_access_key": key}
@@ -142,7 +142,7 @@ def test_signatures_cover_the_bucket_in_the_host(cluster, files, signature):
     def send_to_loopback(request, **_):
         url = urlsplit(request.url)
         request.headers["Host"] = url.netloc
-        request.url = url._replace(netloc=str(cluster.address(1, "s3"))).geturl()
+        request.url = url._replace(netloc=str(server.address(1, "s3"))).geturl()
 
     with closing(boto3.client("s3", "us-east-1", endpoint_url="http://example.com", config=config, **keys)) as s3:
         s3.meta.events.register("before-send.s3", send_to_loopback)
@@ -157,8 +157,8 @@ def test_signatures_cover_the_bucket_in_the_host(cluster, files, signature):
         assert done["Location"] == "http://photos.example.com/parts"
         url = urlsplit(s3.generate_presigned_url("get_object", {"Bucket": "photos", "Key": "a b"}))
     assert url.netloc == "photos.example.com"
-    assert raw(cluster, "GET", f"{url.path}?{url.query}", {"Host": url.netloc})[2] == b"cat"
-    assert raw(cluster, "GET", f"{url.path}?{url.query}", {"Host": "b.example.com"})[0] == 403
+    assert raw(server, "GET", f"{url.path}?{url.query}", {"Host": url.netloc})[2] == b"cat"
+    assert raw(server, "GET", f"{url.path}?{url.query}", {"Host": "b.example.com"})[0] == 403
 
 
 # Checksums
@@ -172,8 +172,8 @@ def md5(content):
     return b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
 
 
-def put_in_chunks(cluster, content, header, trailer):
-    with begin(cluster, "PUT /b/k", "Transfer-Encoding: chunked", header) as connection:
+def put_in_chunks(server, content, header, trailer):
+    with begin(server, "PUT /b/k", "Transfer-Encoding: chunked", header) as connection:
         connection.sendall(b"%x\r\n%b\r\n0\r\n%b\r\n\r\n" % (len(content), content, trailer.encode()))
         with HTTPResponse(connection) as response:
             response.begin()
@@ -182,11 +182,11 @@ def put_in_chunks(cluster, content, header, trailer):
 
 @pytest.mark.parametrize("size", [5, 2 * MIB])
 @pytest.mark.parametrize("header", ["x-amz-trailer", "Trailer"])
-def test_a_checksum_in_a_plain_trailer_is_verified(cluster, files, size, header):
+def test_a_checksum_in_a_plain_trailer_is_verified(server, files, size, header):
     content, header = b"x" * size, f"{header}: x-amz-checksum-crc32"
-    assert put_in_chunks(cluster, content, header, f"x-amz-checksum-crc32: {crc32(b'other')}") == 400
+    assert put_in_chunks(server, content, header, f"x-amz-checksum-crc32: {crc32(b'other')}") == 400
     assert files.read("b/k").content == b"old"
-    assert put_in_chunks(cluster, content, header, f"X-Amz-Checksum-CRC32: {crc32(content)}\r\nTook: 1") == 200
+    assert put_in_chunks(server, content, header, f"X-Amz-Checksum-CRC32: {crc32(content)}\r\nTook: 1") == 200
     assert files.info("b/k").attributes["checksum-crc32"] == crc32(content)
 
 
@@ -199,8 +199,8 @@ def test_a_checksum_in_a_plain_trailer_is_verified(cluster, files, size, header)
         ("x-amz-decoded-content-length: 4", "Took: 1"),
     ],
 )
-def test_nothing_else_about_a_chunked_body_is_ignored(cluster, files, header, trailer):
-    assert put_in_chunks(cluster, b"new", header, trailer) == 400
+def test_nothing_else_about_a_chunked_body_is_ignored(server, files, header, trailer):
+    assert put_in_chunks(server, b"new", header, trailer) == 400
     assert files.read("b/k").content == b"old"
 
 
@@ -213,31 +213,31 @@ def test_nothing_else_about_a_chunked_body_is_ignored(cluster, files, header, tr
         ("", {"x-amz-copy-source": "b/source", "Content-MD5": md5(b"other")}, 501),
     ],
 )
-def test_checksums_and_ranges_in_other_places(cluster, files, query, headers, status):
+def test_checksums_and_ranges_in_other_places(server, files, query, headers, status):
     files.write("b/source", b"new")
-    assert raw(cluster, "PUT", f"/b/k{query}", headers, b"")[0] == status
+    assert raw(server, "PUT", f"/b/k{query}", headers, b"")[0] == status
     assert files.read("b/k").content == b"old"
 
 
-def test_a_put_gets_the_checksum_that_it_asks_for(cluster, files):
-    headers = raw(cluster, "PUT", "/b/k", {"x-amz-checksum-algorithm": "CRC32"}, b"new")[1]
+def test_a_put_gets_the_checksum_that_it_asks_for(server, files):
+    headers = raw(server, "PUT", "/b/k", {"x-amz-checksum-algorithm": "CRC32"}, b"new")[1]
     assert headers["x-amz-checksum-crc32"] == files.info("b/k").attributes["checksum-crc32"] == crc32(b"new")
 
 
 @pytest.mark.usefixtures("files")
-def test_an_upload_cannot_begin_with_the_md5_of_its_content(cluster):
-    statuses = [raw(cluster, "POST", "/b/k?uploads", {"Content-MD5": md5(each)})[0] for each in (b"new", b"")]
+def test_an_upload_cannot_begin_with_the_md5_of_its_content(server):
+    statuses = [raw(server, "POST", "/b/k?uploads", {"Content-MD5": md5(each)})[0] for each in (b"new", b"")]
     assert statuses == [400, 200]
 
 
-def presigned(cluster, credentials, path, query):
+def presigned(server, credentials, path, query):
     """Return the target of a PUT that is signed together with a query, as Amazon's SDK for JavaScript makes it."""
-    request = AWSRequest("PUT", f"http://{cluster.address(1, 's3')}{path}", params=query)
+    request = AWSRequest("PUT", f"http://{server.address(1, 's3')}{path}", params=query)
     S3SigV4QueryAuth(Credentials(*credentials), "s3", "us-east-1").add_auth(request)
     return f"{path}?{urlsplit(request.url).query}"
 
 
-def test_only_a_presigned_checksum_of_empty_content_is_ignored(cluster, files, s3):
+def test_only_a_presigned_checksum_of_empty_content_is_ignored(server, files, s3):
     part = {"partNumber": "1", "uploadId": s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]}
     anna = add_user(files, write=["b/"])
     empty_sha256 = b64encode(hashlib.sha256().digest()).decode()
@@ -248,47 +248,47 @@ def test_only_a_presigned_checksum_of_empty_content_is_ignored(cluster, files, s
     ):
         query = {f"x-amz-checksum-{algorithm.lower()}": value, "x-amz-sdk-checksum-algorithm": algorithm}
         for more in ({"x-id": "PutObject"}, part):
-            assert raw(cluster, "PUT", presigned(cluster, anna, "/b/k", query | more), body=b"new")[0] == status
+            assert raw(server, "PUT", presigned(server, anna, "/b/k", query | more), body=b"new")[0] == status
     assert files.read("b/k").content == b"new"
     files.users.remove_all()
-    assert raw(cluster, "PUT", "/b/k", {"x-amz-checksum-crc32": crc32(b"")}, b"newer")[0] == 400
+    assert raw(server, "PUT", "/b/k", {"x-amz-checksum-crc32": crc32(b"")}, b"newer")[0] == 400
 
 
-def test_content_headers_in_a_presigned_url_are_stored(cluster, files):
+def test_content_headers_in_a_presigned_url_are_stored(server, files):
     query = {"Content-Type": "image/png", "Cache-Control": "max-age=60"}
-    assert raw(cluster, "PUT", presigned(cluster, add_user(files, write=["b/"]), "/b/k", query), body=b"new")[0] == 200
+    assert raw(server, "PUT", presigned(server, add_user(files, write=["b/"]), "/b/k", query), body=b"new")[0] == 200
     assert files.info("b/k").attributes.items() >= {(name.lower(), value) for name, value in query.items()}
 
 
 @pytest.mark.parametrize("value", ["voilà", "Å"])
-def test_a_signature_of_version_2_covers_every_letter(cluster, files, value):
+def test_a_signature_of_version_2_covers_every_letter(server, files, value):
     (user, key), date = add_user(files, write=["b/"]), formatdate(usegmt=True)
     signature = b64encode(hmac.digest(key.encode(), f"PUT\n\n\n{date}\nx-amz-meta-a:{value}\n/b/k".encode(), "sha1"))
     headers = {"Date": date, "x-amz-meta-a": value.encode(), "Authorization": f"AWS {user}:{signature.decode()}"}
-    assert raw(cluster, "PUT", "/b/k", headers, b"new")[0] == 200
+    assert raw(server, "PUT", "/b/k", headers, b"new")[0] == 200
     assert files.info("b/k").attributes["a"] == value
 
 
-def test_the_host_in_an_absolute_target_overrides_the_header(cluster, files):
+def test_the_host_in_an_absolute_target_overrides_the_header(server, files):
     files.write("one/b/k", b"other")
-    assert raw(cluster, "DELETE", "http://one.localhost/b/k", {"Host": "127.0.0.1"})[0] == 204
+    assert raw(server, "DELETE", "http://one.localhost/b/k", {"Host": "127.0.0.1"})[0] == 204
     assert (files.list("one/b/"), files.read("b/k").content) == ((), b"old")
 
 
 @pytest.mark.parametrize("more", ["<Etag>other</Etag>", "<Size>3</Size><Size>4</Size>"])
-def test_no_element_of_a_deletion_is_ignored(cluster, files, more):
+def test_no_element_of_a_deletion_is_ignored(server, files, more):
     body = f"<Delete><Object><Key>k</Key>{more}</Object></Delete>"
-    assert raw(cluster, "POST", "/b?delete", body=body)[0] == 400
+    assert raw(server, "POST", "/b?delete", body=body)[0] == 400
     assert names(files) == ["b/k"]
 
 
-def test_a_copy_with_a_body_is_refused(cluster, files, s3):
+def test_a_copy_with_a_body_is_refused(server, files, s3):
     files.write("b/source", b"new")
     source, upload = {"x-amz-copy-source": "b/source"}, s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]
     for path in "/b/k", f"/b/k?partNumber=1&uploadId={upload}":
-        assert [raw(cluster, "PUT", path, source, body)[0] for body in (b"body", iter([b"body"]))] == [400, 400]
+        assert [raw(server, "PUT", path, source, body)[0] for body in (b"body", iter([b"body"]))] == [400, 400]
     assert files.read("b/k").content == b"old"
-    assert raw(cluster, "PUT", "/b/k", source, iter([]))[0] == 200
+    assert raw(server, "PUT", "/b/k", source, iter([]))[0] == 200
     s3.abort_multipart_upload(Bucket="b", Key="k", UploadId=upload)
 
 
@@ -296,42 +296,42 @@ def test_a_copy_with_a_body_is_refused(cluster, files, s3):
 
 
 @pytest.mark.parametrize("expect", ["Expect: 100-continue", "Accept: */*"])
-def test_no_body_is_awaited_from_those_who_may_only_read(cluster, files, s3, expect):
+def test_no_body_is_awaited_from_those_who_may_only_read(server, files, s3, expect):
     upload = s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]
     files.users.add("root", admin=[""])
     files.users.change("anyone", read=[""])
     lines = ["PUT /b/k", "PUT /new", "PUT /b/k?acl", "POST /b?delete"]
     for line in (*lines, f"PUT /b/k?partNumber=1&uploadId={upload}", f"POST /b/k?uploadId={upload}"):
-        with begin(cluster, line, "Content-Length: 1000000", expect) as connection:
+        with begin(server, line, "Content-Length: 1000000", expect) as connection:
             assert first_status(connection) == 403, line
 
 
-def test_settings_need_permissions_although_none_is_set(cluster, files):
+def test_settings_need_permissions_although_none_is_set(server, files):
     files.write("other/k", b"")
-    with closing(s3_client(cluster, *add_user(files, read=["b/"]))) as s3:
+    with closing(s3_client(server, *add_user(files, read=["b/"]))) as s3:
         assert error_of(s3.get_bucket_policy, Bucket="b") == "NoSuchBucketPolicy"
         assert error_of(s3.get_bucket_policy, Bucket="other") == "AccessDenied"
         assert error_of(s3.delete_bucket_policy, Bucket="b") == "AccessDenied"
         assert error_of(s3.put_object_acl, Bucket="b", Key="k", ACL="private") == "AccessDenied"
 
 
-def test_strangers_cannot_use_up_the_memory_for_uploads(cluster, files):
+def test_strangers_cannot_use_up_the_memory_for_uploads(server, files):
     with ExitStack() as stack:
         files.users.add("anna", admin=[""])
         files.users.change("anyone", write=["b/inbox/"])
-        s3 = stack.enter_context(closing(s3_client(cluster, "anna", files.users.new_key("anna"))))
+        s3 = stack.enter_context(closing(s3_client(server, "anna", files.users.new_key("anna"))))
         statuses = []
         for _ in range(130):
-            stranger = begin(cluster, "PUT /b/inbox/a", f"Content-Length: {2 * MIB}", "Expect: 100-continue")
+            stranger = begin(server, "PUT /b/inbox/a", f"Content-Length: {2 * MIB}", "Expect: 100-continue")
             statuses.append(first_status(stack.enter_context(stranger)))
         assert statuses == [100] * 16 + [503] * 114
         s3.put_object(Bucket="b", Key="k", Body=bytes(2 * MIB))
 
 
-def test_without_users_nobody_is_a_stranger(cluster, files):
+def test_without_users_nobody_is_a_stranger(server, files):
     with ExitStack() as stack:
         for _ in range(20):
-            client = begin(cluster, "PUT /b/a", f"Content-Length: {2 * MIB}", "Expect: 100-continue")
+            client = begin(server, "PUT /b/a", f"Content-Length: {2 * MIB}", "Expect: 100-continue")
             assert first_status(stack.enter_context(client)) == 100
 
 
@@ -386,8 +386,8 @@ def test_a_full_quota_has_room_for_the_marker(files, s3):
     assert names(files) == ["b/k", "full/"]
 
 
-def test_a_user_with_a_part_of_a_bucket_can_delete_its_last_object(cluster, files):
-    with closing(s3_client(cluster, *add_user(files, write=["b/k"]))) as s3:
+def test_a_user_with_a_part_of_a_bucket_can_delete_its_last_object(server, files):
+    with closing(s3_client(server, *add_user(files, write=["b/k"]))) as s3:
         s3.delete_object(Bucket="b", Key="k")
     assert names(files) == []
 
@@ -412,9 +412,9 @@ def test_a_bucket_without_a_marker_has_the_date_of_its_first_file(files, s3):
         ("video/a+xml", "", True),
     ],
 )
-def test_only_what_needs_a_viewer_leaves_the_sandbox(cluster, files, stored, query, is_sandboxed):
+def test_only_what_needs_a_viewer_leaves_the_sandbox(server, files, stored, query, is_sandboxed):
     files.write("b/k", b"<script>", attributes={"content-type": stored})
-    policy = raw(cluster, "GET", f"/b/k{query}")[1]["Content-Security-Policy"]
+    policy = raw(server, "GET", f"/b/k{query}")[1]["Content-Security-Policy"]
     assert "default-src 'none'" in policy
     assert ("sandbox" in policy, "media-src" not in policy) == (is_sandboxed, is_sandboxed)
 
@@ -429,8 +429,8 @@ def test_a_copy_with_new_metadata_keeps_the_mode(files, s3):
         assert files.info("b/k").attributes == expected
 
 
-def http(cluster, method, path, headers=(), body=None):
-    with closing(HTTPConnection(str(cluster.address(1, "http")), timeout=60)) as connection:
+def http(server, method, path, headers=(), body=None):
+    with closing(HTTPConnection(str(server.address(1, "http")), timeout=60)) as connection:
         connection.request(method, path, body, dict(headers))
         return connection.getresponse().status
 
@@ -446,35 +446,35 @@ def http(cluster, method, path, headers=(), body=None):
         ("0100600", {"Keep-Attributes": "true"}, {"mode": "0100600", "content-type": "text/css"}),
     ],
 )
-def test_a_put_over_http_keeps_the_mode(cluster, files, mode, headers, expected):
+def test_a_put_over_http_keeps_the_mode(server, files, mode, headers, expected):
     old = {"mode": mode, "content-type": "text/css", "mtime": "1", "checksum-crc32": crc32(b"old")}
     files.write("b/k", b"old", attributes=old)
-    assert http(cluster, "PUT", "/files/b/k", headers, b"new") == 200
+    assert http(server, "PUT", "/files/b/k", headers, b"new") == 200
     assert files.info("b/k").attributes == expected
 
 
-def test_a_put_over_http_keeps_the_owner(cluster, files):
+def test_a_put_over_http_keeps_the_owner(server, files):
     old = {"mode": "0100600", "uid": "1234", "gid": "5678"}
     files.write("b/k", b"old", attributes=old)
-    assert http(cluster, "PUT", "/files/b/k", {}, b"new") == 200
+    assert http(server, "PUT", "/files/b/k", {}, b"new") == 200
     assert files.info("b/k").attributes == old
 
 
-def test_the_address_bar_keeps_modes_and_conditions(cluster, files):
+def test_the_address_bar_keeps_modes_and_conditions(server, files):
     version = files.write("b/k", b"old", attributes={"mode": "0100600"})
     for path in ("/set?key=b/k&val=new", "/delete?key=b/k"):
-        assert http(cluster, "GET", path, {"If-Match": f'"{version - 1}"'}) == 412
-    assert http(cluster, "GET", "/set?key=b/k&val=new", {"If-Match": f'"{version}"'}) == 200
+        assert http(server, "GET", path, {"If-Match": f'"{version - 1}"'}) == 412
+    assert http(server, "GET", "/set?key=b/k&val=new", {"If-Match": f'"{version}"'}) == 200
     assert files.info("b/k").attributes == {"mode": "0100600"}
 
 
 @pytest.mark.parametrize("size", [0, 5, 2 * MIB])
 @pytest.mark.parametrize("is_chunked", [False, True])
-def test_the_http_port_verifies_checksums(cluster, files, size, is_chunked):
+def test_the_http_port_verifies_checksums(server, files, size, is_chunked):
     content = b"x" * size
 
     def put(headers):
-        return http(cluster, "PUT", "/files/b/k", headers, iter([content]) if is_chunked else content)
+        return http(server, "PUT", "/files/b/k", headers, iter([content]) if is_chunked else content)
 
     sha256 = b64encode(hashlib.sha256(content).digest()).decode()
     assert put({"Content-MD5": md5(b"other")}) == 400
@@ -488,13 +488,13 @@ def test_the_http_port_verifies_checksums(cluster, files, size, is_chunked):
 
 
 @pytest.mark.usefixtures("files")
-def test_an_endless_document_is_refused_before_its_end(cluster):
-    with begin(cluster, "POST /b?delete", "Transfer-Encoding: chunked") as connection:
+def test_an_endless_document_is_refused_before_its_end(server):
+    with begin(server, "POST /b?delete", "Transfer-Encoding: chunked") as connection:
         connection.sendall(b"%x\r\n%b\r\n" % (MIB, bytes(MIB)) * 10)
         assert first_status(connection) == 400
 
 
-def test_setting_attributes_leaves_an_object_as_it_is_and_copies_are_new_files(cluster, files, s3):
+def test_setting_attributes_leaves_an_object_as_it_is_and_copies_are_new_files(server, files, s3):
     etag = s3.put_object(Bucket="b", Key="k", Body=b"x", Metadata={"a": "b"}, Tagging="c=d")["ETag"]
     version = files.set_attributes("b/k", {"mode": "0600"})
     attributes = files.info("b/k").attributes
@@ -506,7 +506,7 @@ def test_setting_attributes_leaves_an_object_as_it_is_and_copies_are_new_files(c
         assert "" not in head["Metadata"]
         assert s3.get_object_tagging(Bucket="b", Key=key)["TagSet"] == [{"Key": "c", "Value": "d"}]
         assert info.identity == (version - 1 if key == "k" else info.version)
-    with closing(HTTPConnection(str(cluster.address(1, "http")), timeout=60)) as web:
+    with closing(HTTPConnection(str(server.address(1, "http")), timeout=60)) as web:
         web.request("PUT", "/files/b/k", b"new", {"Keep-Attributes": "true"})
         assert web.getresponse().status == 200
     info = files.info("b/k")

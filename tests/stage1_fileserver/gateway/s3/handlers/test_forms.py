@@ -1,4 +1,4 @@
-"""POST forms that boto3 has signed, sent to a real server."""
+"""POST forms that boto3 has signed, sent to a standalone server."""
 
 import hashlib
 import json
@@ -13,10 +13,10 @@ import pytest
 from botocore.config import Config
 
 from fileserver.client import Client
-from fileserver.testing import cluster
 from tests.support.clusters import noise
 from tests.support.forms import CONTENT_TYPE, END, form_body, part, policy_of
 from tests.support.gateway import Answer
+from tests.support.without_raft import server_without_raft
 
 MAX_FILE_BYTES = 3 << 20
 LARGE = noise(0, 2 << 20)
@@ -25,7 +25,7 @@ OTHER_SITE = {"Origin": "http://app.example", "Sec-Fetch-Site": "cross-site"}
 
 @pytest.fixture(scope="module")
 def servers():
-    with pytest.MonkeyPatch.context() as patch, cluster(max_file_bytes=MAX_FILE_BYTES) as running:
+    with pytest.MonkeyPatch.context() as patch, server_without_raft(max_file_bytes=MAX_FILE_BYTES) as running:
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         yield running
 

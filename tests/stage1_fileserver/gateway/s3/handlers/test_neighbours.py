@@ -5,29 +5,29 @@ from contextlib import closing
 
 import pytest
 
-from fileserver import testing
 from fileserver.client import Client
 from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, s3_client
 from tests.stage1_fileserver.gateway.s3.handlers.test_versions import BUCKETS, Versioned, wait_until
+from tests.support.without_raft import server_without_raft
 
 RULE = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}}
 
 
 @pytest.fixture(scope="module")
-def cluster():
-    with testing.cluster() as running:
+def server():
+    with server_without_raft() as running:
         yield running
 
 
 @pytest.fixture
-def files(cluster):
-    with Client(cluster.servers) as client:
+def files(server):
+    with Client(server.servers) as client:
         yield client
 
 
 @pytest.fixture(scope="module")
-def s3(cluster):
-    with closing(s3_client(cluster)) as client:
+def s3(server):
+    with closing(s3_client(server)) as client:
         yield client
 
 

@@ -1,4 +1,4 @@
-"""Public objects, ACLs and tags, with boto3 and one real server that has users."""
+"""Public objects, ACLs and tags, with boto3 and a standalone server that has users."""
 
 import itertools
 import random
@@ -9,10 +9,10 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from fileserver import testing
 from fileserver.client import Client
 from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
 from tests.support.policies import ARN, getting, listing, policy, statement
+from tests.support.without_raft import server_without_raft
 
 BUCKETS = (f"public-{number}" for number in itertools.count())
 DENIED = "AccessDenied"
@@ -46,29 +46,29 @@ def tag_set(tags):
 
 
 @pytest.fixture(scope="module")
-def cluster():
-    with testing.cluster() as running:
+def server():
+    with server_without_raft() as running:
         yield running
 
 
 @pytest.fixture(scope="module")
-def files(cluster):
-    with Client(cluster.servers, auth=cluster.operator) as admin:
+def files(server):
+    with Client(server.servers, auth=server.operator) as admin:
         admin.users.add("root", admin=[""])
         admin.users.remove("anyone")
         yield admin
 
 
 @pytest.fixture(scope="module")
-def s3(cluster, files):
-    with closing(s3_client(cluster, "root", files.users.new_key("root"))) as client:
+def s3(server, files):
+    with closing(s3_client(server, "root", files.users.new_key("root"))) as client:
         yield client
 
 
 @pytest.fixture(scope="module")
-def anna(cluster, files):
+def anna(server, files):
     files.users.add("anna", write=["annas/"])
-    with closing(s3_client(cluster, "anna", files.users.new_key("anna"))) as client:
+    with closing(s3_client(server, "anna", files.users.new_key("anna"))) as client:
         yield client
 
 
@@ -82,15 +82,15 @@ def bucket(s3):
 
 
 @pytest.fixture
-def status(cluster, bucket):
+def status(server, bucket):
     """Return the status that a client without credentials gets for what follows the bucket in a path."""
-    return lambda rest, method="GET", **more: raw(cluster, method, f"/{bucket.name}{rest}", **more)[0]
+    return lambda rest, method="GET", **more: raw(server, method, f"/{bucket.name}{rest}", **more)[0]
 
 
 # Policies
 
 
-def test_a_policy_opens_a_prefix_in_every_protocol_until_it_is_deleted(cluster, bucket, status):
+def test_a_policy_opens_a_prefix_in_every_protocol_until_it_is_deleted(server, bucket, status):
     text, name = policy(getting(bucket.name, "pub/"), Id="é"), f"{bucket.name}/pub/a"
     assert error_of(bucket.get_bucket_policy) == error_of(bucket.get_bucket_policy_status) == "NoSuchBucketPolicy"
     bucket.put_bucket_policy(Policy=text)
@@ -98,18 +98,18 @@ def test_a_policy_opens_a_prefix_in_every_protocol_until_it_is_deleted(cluster, 
     assert error_of(bucket.allow, getting("other")) == "MalformedPolicy"
     assert bucket.get_bucket_policy()["Policy"] == text
     assert bucket.get_bucket_policy_status()["PolicyStatus"] == {"IsPublic": True}
-    _, headers, body = raw(cluster, "GET", f"/{name}")
+    _, headers, body = raw(server, "GET", f"/{name}")
     assert (body, headers["Content-Type"], headers["x-amz-tagging-count"]) == (b"public", "text/plain", None)
     assert status("/pub/a", "HEAD") == 200
     assert status("/pub/a", headers={"Range": "bytes=-2"}) == 206
     assert status("/pub/a", headers={"If-None-Match": headers["ETag"]}) == 304
     assert status("/pub/a", headers={"If-Modified-Since": headers["Last-Modified"]}) == 304
     assert {status("/private"), status("/pub/missing"), status(""), status("?prefix=pub/"), status("", "HEAD")} == {403}
-    with Client(cluster.servers) as stranger:
+    with Client(server.servers) as stranger:
         assert stranger.read(name).content == b"public"
-    with build_opener(ProxyHandler({})).open(f"{cluster.url()}/files/{name}") as response:
+    with build_opener(ProxyHandler({})).open(f"{server.url()}/files/{name}") as response:
         assert response.read() == b"public"
-    address = cluster.address(1, "memcached")
+    address = server.address(1, "memcached")
     with socket.create_connection((address.host, address.port), 30) as client, client.makefile("rb") as replies:
         client.sendall(f"get {name}\r\n".encode())
         assert replies.readline() == f"VALUE {name} 0 6\r\n".encode()
@@ -118,7 +118,7 @@ def test_a_policy_opens_a_prefix_in_every_protocol_until_it_is_deleted(cluster, 
 
 
 @pytest.mark.parametrize("is_versioned", [False, True])
-def test_a_policy_grants_no_more_than_it_says(cluster, bucket, status, is_versioned):
+def test_a_policy_grants_no_more_than_it_says(server, bucket, status, is_versioned):
     if is_versioned:
         bucket.keep_versions()
     bucket.allow(getting(bucket.name), listing(bucket.name))
@@ -133,14 +133,14 @@ def test_a_policy_grants_no_more_than_it_says(cluster, bucket, status, is_versio
     assert status("?policy", "PUT", body=policy(getting(bucket.name))) == 403
     assert status("/pub/a?tagging", "PUT", body="<Tagging><TagSet/></Tagging>") == 403
     assert {status(each, "PUT", headers={"x-amz-acl": "public-read"}) for each in ("", "/pub/a", "/pub/a?acl")} == {403}
-    assert status("/pub/a?uploads", "POST") == raw(cluster, "GET", "/")[0] == 403
+    assert status("/pub/a?uploads", "POST") == raw(server, "GET", "/")[0] == 403
 
 
-def test_listing_can_be_limited_to_a_prefix(cluster, bucket, status):
+def test_listing_can_be_limited_to_a_prefix(server, bucket, status):
     location = statement("s3:GetBucketLocation", ARN + bucket.name)
     bucket.allow(location, listing(bucket.name, StringEquals=["pub/"]), getting(bucket.name, "pub/"))
     for query in ("prefix=pub/", "prefix=pub/&list-type=2&delimiter=/"):
-        body = raw(cluster, "GET", f"/{bucket.name}?{query}")[2]
+        body = raw(server, "GET", f"/{bucket.name}?{query}")[2]
         assert (body.count(b"<Key>"), body.count(b"<Key>pub/a</Key>")) == (1, 1)
     assert [status(each) for each in ("?location", "?prefix=pub/none", "/pub/missing")] == [200, 200, 404]
     assert {status(""), status("?prefix=p"), status("?prefix=" + "x" * 2000), status("", "HEAD")} == {403}
@@ -166,17 +166,17 @@ def test_users_get_and_copy_public_objects_without_their_tags_and_versions(files
         assert error_of(theirs.get_bucket_policy) == error_of(theirs.get_object_acl, Key="pub/b") == DENIED
 
 
-def test_a_replaced_key_does_not_work_for_public_objects(cluster, files, bucket):
+def test_a_replaced_key_does_not_work_for_public_objects(server, files, bucket):
     bucket.allow(getting(bucket.name), listing(bucket.name))
     for attempt in (lambda it: it.get("pub/a"), Bucket.keys):
         files.users.add(name := f"user-{next(BUCKETS)}", read=["other/"])
-        with closing(s3_client(cluster, name, files.users.new_key(name))) as client:
+        with closing(s3_client(server, name, files.users.new_key(name))) as client:
             assert attempt(Bucket(client, bucket.name))
             files.users.new_key(name)
             assert error_of(attempt, Bucket(client, bucket.name)) == "SignatureDoesNotMatch"
 
 
-def test_a_large_public_object_is_read_whole_while_it_is_replaced(cluster, files, bucket):
+def test_a_large_public_object_is_read_whole_while_it_is_replaced(server, files, bucket):
     contents = [random.Random(seed).randbytes(3 << 20) for seed in range(2)]
     bucket.allow(getting(bucket.name))
     for number, content in enumerate(contents):
@@ -185,7 +185,7 @@ def test_a_large_public_object_is_read_whole_while_it_is_replaced(cluster, files
     with ThreadPoolExecutor(1) as pool:
         copying = pool.submit(lambda: [files.copy(f"{bucket.name}/{number % 2}", name) for number in range(60)])
         while True:
-            status, _, body = raw(cluster, "GET", f"/{name}")
+            status, _, body = raw(server, "GET", f"/{name}")
             assert (status, body in contents) == (200, True)
             if copying.done():
                 break

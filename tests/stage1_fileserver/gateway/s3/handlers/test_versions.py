@@ -1,4 +1,4 @@
-"""S3's versioning and lifecycle rules, with boto3 and one real server."""
+"""S3's versioning and lifecycle rules, with boto3 and a standalone server."""
 
 import itertools
 import socket
@@ -10,9 +10,9 @@ from email.utils import parsedate_to_datetime
 import pytest
 from botocore.exceptions import ClientError
 
-from fileserver import testing
 from fileserver.client import Client
 from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
+from tests.support.without_raft import server_without_raft
 
 BUCKETS = (f"versions-{number}" for number in itertools.count())
 MISSING_ID = "v00000000ffffffff"
@@ -49,8 +49,8 @@ def refusal(method, **keywords):
     return metadata["HTTPStatusCode"], *map(metadata["HTTPHeaders"].get, ("x-amz-delete-marker", "x-amz-version-id"))
 
 
-def line(cluster, request):
-    host, port = cluster.address(1, "client").host, cluster.address(1, "client").port
+def line(server, request):
+    host, port = server.address(1, "client").host, server.address(1, "client").port
     with socket.create_connection((host, port), timeout=30) as client, client.makefile("rb") as replies:
         client.sendall(f"{request}\r\n".encode())
         assert replies.readline().startswith(b"OK")
@@ -64,14 +64,14 @@ def wait_until(condition):
 
 
 @pytest.fixture(scope="module")
-def cluster():
-    with testing.cluster() as running:
+def server():
+    with server_without_raft() as running:
         yield running
 
 
 @pytest.fixture(scope="module")
-def s3(cluster):
-    with closing(s3_client(cluster)) as client:
+def s3(server):
+    with closing(s3_client(server)) as client:
         yield client
 
 
@@ -161,9 +161,9 @@ def test_an_earlier_version_is_copied(bucket):
     assert bucket.get("parts", VersionId=version) == b"one"
 
 
-def test_a_write_that_names_a_version_is_refused(cluster, bucket):
+def test_a_write_that_names_a_version_is_refused(server, bucket):
     version = bucket.add("k", b"one")
-    assert raw(cluster, "PUT", f"/{bucket.name}/k?versionId={version}", body=b"two")[0] == 400
+    assert raw(server, "PUT", f"/{bucket.name}/k?versionId={version}", body=b"two")[0] == 400
 
 
 @pytest.mark.parametrize(("delimiter", "deletes"), [("", False), ("/", False), ("-", False), ("", True)])
@@ -206,12 +206,12 @@ def test_a_bucket_is_deleted_after_its_versions_and_takes_its_rules_with_it(buck
     assert error_of(bucket.get_bucket_lifecycle_configuration) == "NoSuchLifecycleConfiguration"
 
 
-def test_a_rule_and_a_delete_of_another_protocol_are_seen_at_once(cluster, s3):
+def test_a_rule_and_a_delete_of_another_protocol_are_seen_at_once(server, s3):
     bucket = Versioned(s3, "line-bucket")
-    with Client(cluster.servers) as files:
+    with Client(server.servers) as files:
         files.write("line-bucket/k", b"one")
         assert "Status" not in bucket.get_bucket_versioning()
-        line(cluster, "keep 1 0 0 line-")
+        line(server, "keep 1 0 0 line-")
         files.delete("line-bucket/k")
     assert bucket.get_bucket_versioning()["Status"] == "Enabled"
     bucket.remove(each for each in bucket.versions() if each[2])
@@ -280,9 +280,9 @@ def test_a_rule_with_a_past_date_expires_objects_and_the_bucket_stays(plain):
 
 
 def test_lifecycle_rules_remove_versions_markers_and_uploads(tmp_path, monkeypatch):
-    # The servers get this process's import path, so their days last a tenth of a second.
+    # The server's days last a tenth of a second.
     (tmp_path / "sitecustomize.py").write_text("from fileserver.model.keeping import kept\nkept.DAY_US = 100_000\n")
-    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
 
     def rules(prefix, days):
         common = {"Status": "Enabled", "Filter": {"Prefix": prefix}}
@@ -293,7 +293,7 @@ def test_lifecycle_rules_remove_versions_markers_and_uploads(tmp_path, monkeypat
     def uploads():
         return [each["Key"] for each in bucket.list_multipart_uploads()["Uploads"]]
 
-    with testing.cluster() as running, closing(s3_client(running)) as s3:
+    with server_without_raft() as running, closing(s3_client(running)) as s3:
         bucket = Versioned(s3, "short-days")
         bucket.create_bucket()
         bucket.set_status("Enabled")
@@ -311,10 +311,10 @@ def test_lifecycle_rules_remove_versions_markers_and_uploads(tmp_path, monkeypat
         assert (bucket.versions(), uploads()) == (staying, ["later/upload"])
 
 
-def test_a_full_quota_refuses_only_the_delete_markers_of_missing_keys(cluster, plain):
+def test_a_full_quota_refuses_only_the_delete_markers_of_missing_keys(server, plain):
     plain.set_status("Enabled")
     plain.add("there")
-    line(cluster, f"set-quota 0 1 {plain.name}/")
+    line(server, f"set-quota 0 1 {plain.name}/")
     assert error_of(plain.delete_object, Key="missing") == "QuotaExceeded"
     result = plain.delete_objects(Delete={"Objects": [{"Key": "missing"}, {"Key": "there"}]})
     assert [(each["Key"], each["DeleteMarker"]) for each in result["Deleted"]] == [("there", True)]
@@ -322,13 +322,13 @@ def test_a_full_quota_refuses_only_the_delete_markers_of_missing_keys(cluster, p
     assert "bin/fs purge" in result["Errors"][0]["Message"]
 
 
-def test_a_bucket_exists_while_only_its_versions_are_left(cluster, s3, bucket):
+def test_a_bucket_exists_while_only_its_versions_are_left(server, s3, bucket):
     def listed(**more):
         return [each["Name"] for each in s3.list_buckets(**more)["Buckets"]]
 
     bucket.add("k", b"one")
     before = listed()
-    line(cluster, f"delete-all {bucket.name}/")
+    line(server, f"delete-all {bucket.name}/")
     pages = s3.get_paginator("list_buckets").paginate(PaginationConfig={"PageSize": 1})
     assert listed() == [each["Name"] for page in pages for each in page["Buckets"]] == before
     assert not listed(Prefix="other")
@@ -336,21 +336,21 @@ def test_a_bucket_exists_while_only_its_versions_are_left(cluster, s3, bucket):
     assert not bucket.keys()
     assert error_of(bucket.delete_bucket) == "BucketNotEmpty"
     assert bucket.get("k", VersionId=bucket.add("k", bytes(2 << 20))) == bytes(2 << 20)
-    line(cluster, f"delete-all {bucket.name}/")
+    line(server, f"delete-all {bucket.name}/")
     bucket.remove(bucket.versions())
     bucket.delete_bucket()
     assert bucket.name not in listed()
     assert error_of(bucket.add, "k") == "NoSuchBucket"
 
 
-def test_only_an_admin_changes_settings_or_removes_versions(cluster, bucket):
+def test_only_an_admin_changes_settings_or_removes_versions(server, bucket):
     """This comes last, since it adds users."""
     version = bucket.add("k", b"one")
-    with Client(cluster.servers, auth=cluster.operator) as files:
+    with Client(server.servers, auth=server.operator) as files:
         files.users.add("root", admin=[""])
         files.users.add("anna", write=[f"{bucket.name}/"])
         key = files.users.new_key("anna")
-    with closing(s3_client(cluster, "anna", key)) as s3:
+    with closing(s3_client(server, "anna", key)) as s3:
         writer = Versioned(s3, bucket.name)
         assert writer.delete_object(Key="k")["DeleteMarker"]
         assert error_of(writer.set_status, "Suspended") == "AccessDenied"

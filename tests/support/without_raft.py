@@ -1,0 +1,100 @@
+"""A standalone server with the ports of a real one: HTTP and S3 in the real gateway, and memcached.
+
+The server keeps its files in memory and has no Raft, so stage 1 can use it. Its process runs this module.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import trio
+
+from fileserver.config import Address, ClusterConfig, load_config
+from fileserver.host.ports import listen
+from fileserver.host.tls import Encryption
+from fileserver.model.users import OPERATOR
+from fileserver.server.alone import AloneBackend
+from fileserver.server.frontends.client_loop import ClientLoop
+from fileserver.server.frontends.limits import Limits
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.http.gateway_process import GatewayProcess
+from fileserver.server.resources.compactor import Compactor
+from fileserver.server.service.access import AccessControl
+from fileserver.server.service.service import Service
+from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
+from raftnode.eventloop.loop import EventLoop
+from raftnode.node.trio_runtime import TrioRuntime
+from tests.support.forks import FORKED
+from tests.support.ports import free_cluster
+from tests.support.processes import Process
+
+ROOT = Path(__file__).resolve().parents[2]
+_OPERATOR_TOKEN = "for-the-tests"
+
+
+class Server:
+    """A running server. Its members are those of `fileserver.testing.Cluster`, so that helpers work with both."""
+
+    def __init__(self, config: ClusterConfig) -> None:
+        self._config = config
+        self.servers = [str(self.address())]
+
+    def address(self, server_id: int = 1, port: str = "client") -> Address:
+        return self._config.server(server_id).addresses[port]
+
+    def url(self) -> str:
+        return f"http://{self.address(port='http')}"
+
+    def operator(self, _server: Address) -> tuple[str, str]:
+        return OPERATOR.decode(), _OPERATOR_TOKEN
+
+
+@contextmanager
+def server_without_raft(**settings: object) -> Iterator[Server]:
+    """Run a server with these keys of ``cluster.json``."""
+    with TemporaryDirectory() as directory:
+        file = Path(directory, "cluster.json")
+        config = free_cluster(1)
+        document = json.loads(config.to_json()) | settings
+        document["servers"][0]["s3"] = f"127.0.0.1:{config.server(1).client.port + 300}"
+        file.write_text(json.dumps(document))
+        command = [sys.executable, "-m", __name__, str(file)]
+        with Process(command, cwd=ROOT, env=os.environ | FORKED, stdout=subprocess.PIPE) as process:
+            assert process.stdout.readline(), "the server didn't start"
+            yield Server(load_config(file))
+            assert process.poll() is None, "the server has ended by itself"
+            process.kill()  # The gateway follows.
+
+
+async def _serve(file: Path) -> None:
+    config, runtime = load_config(file), TrioRuntime()
+    loop, store = EventLoop(runtime.now_us), Store(History(config.history_bytes))
+    backend = AloneBackend(loop.now_us, loop.wake, store, config.max_file_bytes)
+    service = Service(backend, loop.now_us, loop.wake, AccessControl(store, _OPERATOR_TOKEN.encode()), config=config)
+    listeners = {port: listen(each.host, each.port) for port, each in config.server(1).addresses.items()}
+    limits, memcached = Limits(max_file_bytes=config.max_file_bytes), {MemcachedConversation: listeners["memcached"]}
+    clients = ClientLoop(service, listeners["client"], loop, limits, lambda: None, memcached)
+    web = {port: listeners[port] for port in ("http", "s3")}
+    gateway = GatewayProcess(config, 1, web, file.parent, backend.status, str, clients.serve, Encryption(config, 1))
+    store.on_rules_changed = lambda: gateway.note_rules(
+        exist=bool(store.kept.rules.by_prefix or store.kept.rules.lifecycles)
+    )
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(backend.pruner(runtime.sleep).run)
+        nursery.start_soon(Compactor(service, runtime.signal, runtime.sleep, lambda: True).run)
+        nursery.start_soon(gateway.run)
+        await nursery.start(clients.run)
+        nursery.start_soon(clients.run_loop, backend.turn, backend.deadline_us)
+        os.write(1, b"serving\n")
+
+
+if __name__ == "__main__":
+    trio.run(_serve, Path(sys.argv[1]))
