@@ -30,9 +30,6 @@ SECONDS_MAX = 280
 
 Script: TypeAlias = Callable[[Cluster], None]
 
-MIT_TESTS: dict[str, str] = {}
-"""The tests of the imported modules, by the names of the course's tests that they port."""
-
 
 def seeds() -> range:
     """The seeds to run."""
@@ -77,12 +74,10 @@ def scenario(settings: Settings | None = None, *, mit: str | None = None) -> Cal
         def run_all() -> None:
             run_seeds(script, settings or Settings())
 
-        name = script.__name__
-        if mit is not None:
-            assert mit not in MIT_TESTS, f"{mit} is ported twice"
-            MIT_TESTS[mit] = name
-        run_all.__name__ = run_all.__qualname__ = name
+        run_all.__name__ = run_all.__qualname__ = script.__name__
         run_all.__doc__ = script.__doc__
+        if mit is not None:
+            setattr(run_all, mit, True)  # The option -k matches attributes, so it finds the course's name too.
         run_all.__module__ = script.__module__
         return pytest.mark.timeout(SECONDS_MAX)(run_all)
 

@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 3A (elections) and 3B (agreement), by intent; see `test_mit_names` for the list.
+"""MIT 6.5840, lab 3A (elections) and 3B (agreement), by intent.
 
 What the course calls a command's index is a change's version here: the k-th change of a cluster has version k.
 """

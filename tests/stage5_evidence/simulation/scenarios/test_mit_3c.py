@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 3C (persistence, Figure 8, lossy networks), by intent; see `test_mit_names` for the list.
+"""MIT 6.5840, lab 3C (persistence, Figure 8, lossy networks), by intent.
 
 A crash is a power cut or a kill -9, at random. What takes the course a thousand rounds on one run takes some
 dozens of rounds on each seed here.

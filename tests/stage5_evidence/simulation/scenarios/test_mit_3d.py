@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 3D (snapshots), by intent; see `test_mit_names` for the list.
+"""MIT 6.5840, lab 3D (snapshots), by intent.
 
 The course has the log bounded at 2,000 bytes in 30 rounds of one run; here in a few rounds of each seed.
 """

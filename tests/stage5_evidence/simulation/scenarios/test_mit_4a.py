@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 4A (a replicated state machine), by intent; see `test_mit_names` for the list.
+"""MIT 6.5840, lab 4A (a replicated state machine), by intent.
 
 The course's counter is a file that each increment appends one unique token to: its value is how many there are, and the
 consistency sees to it that none is there twice. A waiter's outcome is the version that its own increment got.

@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 4B (a key/value service), by intent; see `test_mit_names` for the list.
+"""MIT 6.5840, lab 4B (a key/value service), by intent.
 
 A Get is a read and a Put by version a cas. "Unreliable" is what the name of a test says: a lossy network, whatever a
 flag in some copies of the course says. The clients are the simulator's own, whose every reply the consistency judges.

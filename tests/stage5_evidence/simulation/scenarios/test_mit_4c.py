@@ -1,4 +1,4 @@
-"""MIT 6.5840, lab 4C (a key/value service with snapshots), by intent; see `test_mit_names` for the list."""
+"""MIT 6.5840, lab 4C (a key/value service with snapshots), by intent."""
 
 from __future__ import annotations
 
