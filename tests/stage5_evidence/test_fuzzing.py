@@ -6,6 +6,7 @@ import random
 import sys
 import time
 from collections.abc import Callable, Hashable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
 
@@ -71,17 +72,20 @@ def test_thousands_of_inputs_without_a_finding(target: Target) -> None:
 
 
 @all_targets
-@given(st.data())
-def test_hypothesis_without_a_finding(target: Target, data: st.DataObject) -> None:
+def test_hypothesis_without_a_finding(target: Target) -> None:
     with target.environment():
         examples = st.sampled_from(target.examples())
+
+    @given(st.data())
+    def check(data: st.DataObject) -> None:
         content = data.draw(st.binary(max_size=300) | st.builds(edited, examples, EDITS))
-        if target.repair is not None and data.draw(st.booleans()):
-            content = target.repair(content, random.Random(data.draw(st.integers(0, 99))))
-        try:
-            target.run(content)
-        except target.declared:
-            return
+        with target.environment():
+            if target.repair is not None and data.draw(st.booleans()):
+                content = target.repair(content, random.Random(data.draw(st.integers(0, 99))))
+            with suppress(*target.declared):
+                target.run(content)
+
+    check()
 
 
 # --------------------------------------------------------------------------------- what the loop can find
