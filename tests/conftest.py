@@ -16,7 +16,7 @@ from typing import IO
 
 import attrs
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
@@ -29,7 +29,14 @@ from tests.support.running_clock import RunningClock
 
 # The same examples in every run, so that a failure is a finding of the change under test and not of the dice. No
 # deadline: the suite shares its cores with five-server clusters.
-settings.register_profile("suite", derandomize=True, deadline=None, database=None, max_examples=examples(100))
+settings.register_profile(
+    "suite",
+    derandomize=True,
+    deadline=None,
+    database=None,
+    max_examples=examples(100),
+    suppress_health_check=[HealthCheck.too_slow],
+)
 settings.load_profile("suite")
 # Hypothesis also draws the constants of whichever modules are loaded, and has no setting against that. So the examples
 # would depend on the tests that a worker has run before.

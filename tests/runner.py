@@ -51,6 +51,7 @@ QUICK = (
     "tests/project/test_layering.py",
 )
 """A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
+NOT_QUICK = tuple(f"{PARTS['stage1']}/{folder}" for folder in ("cli", "gateway/s3/handlers", "local_cluster", "mount"))
 COVERED = (
     "tests/stage1_fileserver/server/service/test_buckets.py",
     "tests/stage1_fileserver/server/service/test_dumps.py",
@@ -94,11 +95,19 @@ ALONE = (
     "tests/stage6_speed/test_growth.py",
 )
 """Tests that measure time, which other tests would disturb."""
+COMPUTING = (
+    "tests/stage5_evidence/simulation/test_planted_bugs.py",
+    "tests/stage5_evidence/simulation/test_seeds.py",
+    "tests/stage5_evidence/test_crash_images.py",
+)
+"""Long tests that never wait and share no fixtures. They use the processors while the other steps wait for servers."""
 INSTALLATION = "tests/project/test_installation.py"
 """It creates environments and installs packages, which is too slow for every run of ``bin/test``."""
 SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
 SAMPLES = ("tests/stage5_evidence/simulation/scenarios", "tests/stage5_evidence/simulation/test_seeds.py")
 """The part of the evidence that every ``bin/test`` runs, with a few seeds."""
+PURE = (PARTS["stage2"], *(f"{PARTS['stage1']}/{folder}" for folder in ("model", "protocol", "store")))
+"""Tests without sockets or real time. ``bin/test`` runs them and the samples while the others wait for servers."""
 WORKERS = 3
 """More than the two processors of CI, as many tests mostly wait."""
 
@@ -135,9 +144,13 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     if "types" in wanted:
         steps.append(Step("mypy --strict", ["mypy"], is_in_background=True))
     if "quick" in wanted:
-        steps.append(Step("pytest: quick", usual(*QUICK, *pytest_options)))
-    if "tests" in wanted:
-        steps.append(Step("pytest", usual(*test_paths(*SAMPLES), *pytest_options)))
+        steps.append(Step("pytest: quick", usual(*QUICK, *ignored(NOT_QUICK), *pytest_options)))
+    if "tests" in wanted and "-k" in pytest_options:  # Pytest fails in a step that has none of the selected tests.
+        steps.append(Step("pytest", usual(*test_paths(), *SAMPLES, *pytest_options)))
+    elif "tests" in wanted:
+        computing = background_pytest(options.workers, "-m", "not slow", *SAMPLES, *PURE, *pytest_options)
+        steps.append(Step("pytest", usual(*test_paths(*PURE), *pytest_options)))
+        steps.append(Step("pytest: simulations and pure logic", computing, is_in_background=True))
     if "thorough" in wanted:
         steps += thorough_steps(options.workers, pytest_options)
     if paths := [PARTS.get(each, each) for each in wanted if each not in STEPS]:
@@ -147,12 +160,13 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     return steps
 
 
-def test_paths(*more: str) -> list[str]:
-    """Return the arguments with which pytest runs all tests but the evidence, and some more."""
+def test_paths(*left_out: str) -> list[str]:
+    """Return the arguments with which pytest runs all tests but the evidence and the given paths."""
     # Tests that wait come first, and short ones that compute come last, so that no processor is idle at the end.
     waiting = [PARTS[part] for part in ("project", "stage4", "stage6")]
-    computing = [PARTS[part] for part in ("stage3", "stage2", "stage1")]
-    return [*waiting, *more, *computing, *ignored((*ALONE, INSTALLATION, PARTS["lab"]))]
+    computing = [PARTS[part] for part in ("stage1", "stage3", "stage2")]
+    paths = [path for path in (*waiting, *computing) if path not in left_out]
+    return [*paths, *ignored((*ALONE, INSTALLATION, PARTS["lab"], *left_out))]
 
 
 def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
@@ -166,16 +180,20 @@ def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
     return [
         Step("pytest: pure modules", measuring, is_thorough=True),
         Step("coverage of pure modules", ["coverage", "report", f"--include={modules}", "--fail-under=100"]),
-        Step("pytest: everything else", pytest(workers + 1, *test_paths(), *ignored(covered)), is_thorough=True),
+        Step("pytest: everything else", pytest(workers + 1, *test_paths(*covered)), is_thorough=True),
     ]
 
 
 def evidence_steps(workers: int, pytest_options: list[str]) -> list[Step]:
     """Return the steps of ``bin/test evidence``."""
-    files = (INSTALLATION, "tests/stage5_evidence/simulation/test_planted_bugs.py", PARTS["stage5"], PARTS["lab"])
+    # Pytest disregards the place of a file whose folder is named too. So name files, with the longest ones first.
+    paths = (INSTALLATION, *sorted(Path(PARTS["stage5"]).glob("test_*.py")), PARTS["lab"], PARTS["simulation"])
+    files = [str(file) for path in paths for file in files_of(Path(path)) if str(file) not in (*ALONE, *COMPUTING)]
+    computing = background_pytest(workers, *COMPUTING, *pytest_options)
     simulation = ["fileserver.cli", "simulate", "--seeds", str(SEEDS), "--jobs", str(workers)]
     return [
-        Step("pytest: evidence", pytest(workers, *files, *ignored(ALONE), *pytest_options), is_thorough=True),
+        Step("pytest: evidence", pytest(workers, *files, *pytest_options), is_thorough=True),
+        Step("pytest: planted bugs, seeds and crash images", computing, is_thorough=True, is_in_background=True),
         Step("measurements", pytest(1, *ALONE, *pytest_options), is_thorough=True, is_alone=True),
         Step(f"simulation of {SEEDS} seeds", simulation, is_in_background=True),
     ]
@@ -183,7 +201,7 @@ def evidence_steps(workers: int, pytest_options: list[str]) -> list[Step]:
 
 def files_of(path: Path) -> list[Path]:
     """Return the test files that a path stands for."""
-    return [path] if path.is_file() else [*path.rglob("test_*.py")]
+    return [path] if path.is_file() else sorted(path.rglob("test_*.py"))
 
 
 def ignored(paths: Iterable[str]) -> list[str]:
@@ -191,10 +209,16 @@ def ignored(paths: Iterable[str]) -> list[str]:
     return [f"--ignore={path}" for path in paths]
 
 
-def pytest(workers: int, *arguments: str) -> list[str]:
-    """Return the command for pytest. The tests of one file run together, as they may share a cluster."""
-    parallel = ["-n", str(workers), "--dist", "loadfile", "--no-loadscope-reorder"] if workers > 1 else []
+def pytest(workers: int, *arguments: str, distribution: str = "loadfile") -> list[str]:
+    """Return the command for pytest. By default the tests of one file run together, as they may share a cluster."""
+    parallel = ["-n", str(workers), "--dist", distribution, "--no-loadscope-reorder"] if workers > 1 else []
     return ["pytest", *parallel, *arguments]
+
+
+def background_pytest(workers: int, *arguments: str) -> list[str]:
+    """Return the command for tests that only compute. With their low priority, they may be held up for minutes."""
+    patience = ("--timeout=900", "-o", "faulthandler_timeout=1000")
+    return pytest(max(workers - 1, 1), *patience, *arguments, distribution="worksteal")
 
 
 def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:

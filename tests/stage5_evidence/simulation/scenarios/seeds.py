@@ -79,6 +79,6 @@ def scenario(settings: Settings | None = None, *, mit: str | None = None) -> Cal
         if mit is not None:
             setattr(run_all, mit, True)  # The option -k matches attributes, so it finds the course's name too.
         run_all.__module__ = script.__module__
-        return pytest.mark.timeout(SECONDS_MAX)(run_all)
+        return pytest.mark.timeout(SECONDS_MAX)(run_all) if len(seeds()) > 2 else run_all
 
     return make_test
