@@ -310,7 +310,7 @@ def encode_listed_files(page: FilePage) -> bytes:
     return b"".join(
         [
             b"%b %d %d %d\n" % (name, version, size, remaining_seconds(deadline_us, clock_us) if deadline_us else 0)
-            for name, (version, deadline_us, size, _, _, _) in page.files
+            for name, (version, deadline_us, size, _, _, _, _) in page.files
         ]
     )
 

@@ -31,7 +31,7 @@ def _version_of(row: Row, current: File | None = None) -> Version:
     if file is None:
         kind, file = VersionKind.KEPT, row.file()
         if not row.flags & KEPT:
-            kind, file = VersionKind.MARKER, file._replace(modified_us=row.since_us)
+            kind, file = VersionKind.TOMBSTONE, file._replace(modified_us=row.since_us)
     dates = row.until_us, 0, row.since_us if row.since_us > file.modified_us else 0
     return Version(row.name, kind, file, row.id, row.client, bool(row.flags & NULL), not row.until, *dates)
 
