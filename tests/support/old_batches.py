@@ -25,7 +25,7 @@ from fileserver.store.formats.released.legacy import (
     _STAGED,
     _TOGETHER,
     BATCH_MARK,
-    _Row,
+    _Item,
 )
 
 
@@ -48,7 +48,7 @@ def encode_batch(
     """Encode a batch for any cluster version. Raises ValueError if its servers couldn't execute the batch."""
     if cluster_version > 1:
         return batches.encode_batch(proposals, cluster_version, compress=compress, date_us=date_us)
-    rows: list[_Row] = []
+    rows: list[_Item] = []
     for proposal in proposals:
         check_proposal(proposal, cluster_version)
         if any(type(each) not in _LAYOUTS for each in proposal.commands):
@@ -71,7 +71,7 @@ def encode_batch(
     return b"".join([BATCH_MARK, _HEAD.pack(flags, count), *buffers, *names, *contents])
 
 
-def _rows_of(proposal: Proposal) -> Iterator[_Row]:
+def _rows_of(proposal: Proposal) -> Iterator[_Item]:
     commands, staged = proposal.commands, proposal.staged
     if proposal.author is not None:
         yield _BY, proposal.author.name, proposal.author.credential, 0, b""
@@ -95,7 +95,7 @@ def _rows_of(proposal: Proposal) -> Iterator[_Row]:
         yield from flags
 
 
-def _row_of(command: Command, content: bytes | int) -> _Row:
+def _row_of(command: Command, content: bytes | int) -> _Item:
     if getattr(command, "modified_us", 0):
         raise ValueError("cluster version 1 has no dates")
     layout = _LAYOUTS[type(command)]
@@ -105,7 +105,7 @@ def _row_of(command: Command, content: bytes | int) -> _Row:
     return layout.operation, getattr(command, layout.name, b""), argument, getattr(command, layout.exptime, 0), content
 
 
-def _flags_row(command: Command) -> _Row | None:
+def _flags_row(command: Command) -> _Item | None:
     """Return the row that changes the flags after a command; None if it needs none."""
     if isinstance(command, c.Write | c.Cas | c.ImportFile) and command.attributes:
         flags = flags_of(command.attributes)
