@@ -112,7 +112,7 @@ def _lineage_chunks(lineages: LineageTable, writer: PieceWriter) -> Iterator[byt
 def _slot_chunks(history: History, current_versions: Container[int]) -> Iterator[bytes]:
     slots: list[Sequence[Any]] = []
     chunk_bytes = 0
-    for versions, slot in history.slots():
+    for versions, slot in zip(history.versions_by_slot(), history.slots(), strict=True):
         fields, size_bytes = _encode_slot(versions, slot, current_versions)
         if slots and chunk_bytes + size_bytes > PIECE_BYTES:
             yield cbor2.dumps((WRITES, *slots))
@@ -126,12 +126,13 @@ def _slot_chunks(history: History, current_versions: Container[int]) -> Iterator
 def _encode_slot(versions: range, slot: Slot, current_versions: Container[int]) -> tuple[Sequence[Any], int]:
     """Return a slot as it goes into a chunk, and its size."""
     if isinstance(slot, WriteRun):
-        names, contents, sizes, *others = slot
+        names, contents, sizes, clock_us, deadlines, clients = slot
+        optional = (deadlines, clients) if deadlines or clients else ()
         shared = contents and [
-            SHARED if version in current_versions else each for version, each in zip(versions, contents, strict=True)
+            SHARED if version in current_versions else each for version, each in enumerate(contents, versions.start)
         ]
-        size_bytes = sum(sizes) + sum(map(len, names + slot.clients)) + _CHANGE_BYTES * len(names)
-        return (names, shared, sizes, *others), size_bytes
+        size_bytes = sum(sizes) + sum(map(len, names + clients)) + _CHANGE_BYTES * len(names)
+        return (names, shared, sizes, clock_us, *optional), size_bytes
     is_shared = slot.content is not None and versions.start in current_versions
     content = SHARED if is_shared else slot.lineage or slot.content
     size_bytes = len(slot.name) + _CHANGE_BYTES + (len(content) if isinstance(content, bytes) else 0)
@@ -141,11 +142,11 @@ def _encode_slot(versions: range, slot: Slot, current_versions: Container[int]) 
 
 def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
     by_first: dict[int, list[tuple[int, Any, int, bytes]]] = {}
-    chunk_bytes = 0
-    for changes, _ in history.slots():
+    chunk_bytes, replaced = 0, islice(history.replaced, history.first_with_content - history.first_version, None)
+    for changes in history.versions_by_slot():
         first = changes.start
         for change in changes if first >= history.first_with_content else ():
-            version, content, modified_us, packed = history.replaced[change]
+            version, content, modified_us, packed = next(replaced)
             is_shared = bool(content) and history.content(version) == content
             size_bytes = _CHANGE_BYTES + len(packed) + (0 if is_shared else len(content or b""))
             if chunk_bytes and chunk_bytes + size_bytes > PIECE_BYTES:

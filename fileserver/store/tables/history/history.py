@@ -33,7 +33,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from copy import copy
-from itertools import islice, pairwise, takewhile
+from itertools import islice, pairwise, starmap, takewhile
 from typing import Final
 
 import attrs
@@ -421,8 +421,8 @@ class History:
         """Return the content of what `file` returns."""
         if not self.first_with_content <= version < self.next_version:
             return None
-        slot, at = self._slot_of(version)
-        return slot.file_content(at, self.lineages)
+        place = bisect_right(self._starts, version) - 1  # A snapshot asks for every change, so `_slot_of` is inlined.
+        return as_slot(self._slots[place]).file_content(version - self._starts[place], self.lineages)
 
     def replaced_file(self, name: Name, version: int) -> File | None:
         """Return a version whose own change lacks its content, if a later one has replaced it; without details."""
@@ -463,10 +463,13 @@ class History:
         new.transactions = self.transactions.copy()
         return new
 
-    def slots(self) -> Iterator[tuple[range, Slot]]:
-        """Yield all slots with their versions."""
-        for bounds, stored in zip(pairwise([*self._starts, self.next_version]), self._slots, strict=True):
-            yield range(*bounds), as_slot(stored)
+    def slots(self) -> Iterator[Slot]:
+        """Return all slots."""
+        return map(as_slot, self._slots)
+
+    def versions_by_slot(self) -> Iterator[range]:
+        """Return the versions in each slot."""
+        return starmap(range, pairwise([*self._starts, self.next_version]))
 
     def begin_loading(self, first_version: int, first_with_content: int) -> None:
         """Prepare for the slots of a snapshot."""

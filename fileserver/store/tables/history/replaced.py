@@ -9,10 +9,10 @@ versions are packed into one byte string, which a read searches.
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator, Sequence
 from copy import copy
 from functools import lru_cache
+from itertools import chain, repeat
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -59,8 +59,9 @@ class ReplacedTable:
     """By change: the lineage that has the replaced content, and the size of that content."""
     _versions: bytearray = attrs.field(factory=bytearray)
     _contents: list[bytes | None] = attrs.field(factory=list)
-    _dates: array[int] = attrs.field(factory=lambda: array("Q"))
-    _attributes: list[bytes] = attrs.field(factory=list)
+    _dates: list[int] = attrs.field(factory=list)
+    _attributes: dict[int, bytes] = attrs.field(factory=dict)
+    """By change, so that files without attributes cost nothing here."""
 
     def add(
         self,
@@ -71,40 +72,46 @@ class ReplacedTable:
         attributes: Sequence[Attributes],
     ) -> None:
         """Add what the next changes replace."""
-        count = len(versions)
-        packed = [b""] * count
         if not self.records_details:
-            dates = [0] * count
+            dates = [0] * len(versions)
         elif any(attributes):
-            packed = [_pack_attributes(each) if each else b"" for each in attributes]
-            self.size_bytes += sum(map(len, packed))
+            for change, each in enumerate(attributes, self.first_change + len(self._contents)):
+                if each:
+                    self._attributes[change] = packed = _pack_attributes(each)
+                    self.size_bytes += len(packed)
         self.size_bytes += content_bytes
-        self._versions += _VERSIONS[count].pack(*versions)
+        self._versions += _VERSIONS[len(versions)].pack(*versions)
         self._contents += contents
-        self._dates += array("Q", dates)
-        self._attributes += packed
+        self._dates += dates
 
     def fill(self, next_change: int) -> None:
         """Note that the missing changes before this one have replaced nothing."""
         if count := next_change - self.first_change - len(self._contents):
             self._versions += bytes(_VERSION.size * count)
             self._contents += [None] * count
-            self._dates += array("Q", [0] * count)
-            self._attributes += [b""] * count
+            self._dates += [0] * count
 
     def __getitem__(self, change: int) -> Replaced:
         at = change - self.first_change
         if not 0 <= at < len(self._contents):
             return Replaced()
         (version,) = _VERSION.unpack_from(self._versions, _VERSION.size * at)
-        return Replaced(version, self._contents[at], self._dates[at], self._attributes[at])
+        return Replaced(version, self._contents[at], self._dates[at], self._attributes.get(change, b""))
 
     def __setitem__(self, change: int, new: Replaced) -> None:
         at = change - self.first_change
-        self.size_bytes -= len(self._contents[at] or b"") + len(self._attributes[at])
+        self.size_bytes -= len(self._contents[at] or b"") + len(self._attributes.pop(change, b""))
         self.size_bytes += len(new.content or b"") + len(new.packed_attributes)
-        version, self._contents[at], self._dates[at], self._attributes[at] = new
+        version, self._contents[at], self._dates[at], packed = new
+        if packed:
+            self._attributes[change] = packed
         _VERSION.pack_into(self._versions, _VERSION.size * at, version)
+
+    def __iter__(self) -> Iterator[tuple[int, bytes | None, int, bytes]]:
+        """Return the fields of each `Replaced`. The table must not change meanwhile."""
+        versions = chain.from_iterable(_VERSION.iter_unpack(self._versions))
+        changes = range(self.first_change, self.first_change + len(self._contents))
+        return zip(versions, self._contents, self._dates, map(self._attributes.get, changes, repeat(b"")), strict=True)
 
     def with_details(self, file: File, change: int) -> File:
         """Return a version with its date and attributes, if this change has replaced it."""
@@ -123,14 +130,15 @@ class ReplacedTable:
     def release(self, start: int, end: int) -> None:
         """Free the content and attributes of the changes from ``start`` to before ``end``."""
         part = slice(start - self.first_change, end - self.first_change)
-        self.size_bytes -= sum(map(len, filter(None, self._contents[part] + self._attributes[part])))
-        self._contents[part], self._attributes[part] = [None] * (end - start), [b""] * (end - start)
+        self.size_bytes -= sum(map(len, filter(None, self._contents[part])))
+        self._contents[part] = [None] * (end - start)
+        if self._attributes:
+            self.size_bytes -= sum(map(len, map(self._attributes.pop, range(start, end), repeat(b""))))
 
     def drop_before(self, change: int) -> None:
         """Forget the earlier changes, which must have been released."""
         count, self.first_change = change - self.first_change, change
-        del self._versions[: _VERSION.size * count], self._dates[:count]
-        del self._contents[:count], self._attributes[:count]
+        del self._versions[: _VERSION.size * count], self._contents[:count], self._dates[:count]
 
     def copy(self) -> ReplacedTable:
         """Return a copy that shares the content."""
