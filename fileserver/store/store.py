@@ -53,6 +53,7 @@ from fileserver.model.versions import (
 from fileserver.store.commands.executor import execute_batch
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.batches import Payload, decode_batch
+from fileserver.store.formats.released.history import forget_removed_blobs
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
@@ -167,6 +168,8 @@ class Store(State):
 
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""
+        if self.cluster_version == BLOBS_SINCE < cluster_version:
+            forget_removed_blobs(self.history)
         self.cluster_version = cluster_version
         self.history.replaced.records_details = cluster_version >= VERSION_4
         if cluster_version >= STAGING_DEADLINES_SINCE:
