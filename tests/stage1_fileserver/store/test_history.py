@@ -126,7 +126,7 @@ TestHistory.settings = settings(max_examples=examples(40), stateful_step_count=4
 def test_a_growing_log_file_is_kept_once() -> None:
     """Each line counts for itself only, however long the file is."""
     history = History(1 << 20)
-    content: Content = b"x" * PIECE_BYTES
+    content: Content = b"x" * (PIECE_BYTES // 2)
     for _ in range(2000):
         old = file_with(content)
         content = join_contents(content, b"line\n")

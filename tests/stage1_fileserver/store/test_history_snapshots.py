@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import lzma
+from pathlib import Path
 from typing import Any
 
 import cbor2
 import pytest
 
-from fileserver.model.commands import Proposal, Write
+from fileserver.model.commands import ForgetContent, Proposal, Purge, Write
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.users import Author
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
@@ -21,12 +24,13 @@ from fileserver.store.formats.snapshot_chunks import (
     BadSnapshot,
 )
 from fileserver.store.store import Store
-from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
     append,
     by,
     delete,
     new_store,
+    propose,
     restored,
     run,
     write,
@@ -155,3 +159,42 @@ def test_transactions_that_the_history_does_not_announce() -> None:
     *chunks, end = new_store(cluster_version=1).snapshot()
     with pytest.raises(BadSnapshot, match="unexpected"):
         restored([*chunks, cbor2.dumps((SPANS, 1, 2)), end])
+
+
+def test_large_content_in_the_history_of_release_0_3_gets_its_own_budget() -> None:
+    store = restored(cbor2.loads(lzma.decompress((Path(__file__).parent / "history-4e90a439.cbor.xz").read_bytes())))
+    large = PIECE_BYTES + 1
+    for history in store.history, restored(store.snapshot()).history:
+        assert (history.small_bytes, history.lineages.large_bytes) == (5 * 150 + 4, 3 * large + 6)
+        assert history.replaced_file(b"old", 1).size == large + 3
+        assert [history.file(version).size for version in (2, 3, 4, 6)] == [large + 1, large + 2, large, 4]
+    run(store, propose(ForgetContent(6)))
+    assert [*map(store.history.has_content, (2, 3, 4, 6))] == [False, False, True, True]
+
+
+@pytest.mark.parametrize("later_files", [1, 3])
+def test_a_log_of_release_0_3_brings_back_no_blob_that_it_has_removed(later_files: int) -> None:
+    store, large = new_store(History(3 * PIECE_BYTES), cluster_version=2), bytes(PIECE_BYTES + 1)
+    run(store, write(b"a", large), delete(b"a"), *[write(b"%d" % each, large) for each in range(later_files)])
+    store.upgrade(3)
+    assert store.history.has_content(1) is (later_files == 1)
+
+
+@pytest.mark.parametrize("cluster_version", [3, 4])
+@pytest.mark.parametrize("loss", [write(b"a"), append(b"a", b"x"), delete(b"a")])
+def test_attributes_are_in_snapshots_until_they_are_purged(cluster_version: int, loss: Proposal) -> None:
+    """Release 0.4.0 couldn't read them."""
+    store, private = new_store(cluster_version=cluster_version), (("checksum-x", "secret"), ("mode", "33152"))
+    run(store, propose(Write(b"a", b"old", 0, private)))
+    run(store, loss, write(b"other"))
+    history = restored(store.snapshot()).history
+    assert history.with_details(b"a", history.file(1)).attributes == (private if cluster_version == 4 else ())
+    run(store, propose(Purge(b"a")))
+    assert b"secret" not in b"".join(store.snapshot())
+
+
+def test_replaced_attributes_count_against_the_limit() -> None:
+    store = new_store(History(50_000))
+    run(store, *[propose(Write(b"a", b"", 0, (("note", f"{each:8000}"),))) for each in range(100)])
+    store.advance(GRACE_US)
+    assert 40_000 < sum(map(len, store.snapshot())) < 100_000

@@ -76,6 +76,16 @@ class LargeContentForgottenEarly(BuggyServer):
         return patch.object(LineageTable, "trim_large", lambda table, _limit, version: trim_large(table, 0, version))
 
 
+class ReplacedDetailsLost(BuggyServer):
+    """An earlier version comes back without its date and attributes."""
+
+    conditions = _ASKED_FOR
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Find only the content."""
+        return patch.object(History, "with_details", lambda _history, _name, file: file)
+
+
 class LatestChangeMissingInLogs(BuggyServer):
     """A program asks from time to time what has changed, and never hears of one change."""
 

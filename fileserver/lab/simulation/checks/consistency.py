@@ -219,7 +219,7 @@ class ConsistencyChecker:
         self.models.append(self.model)
         earlier = self.past
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
-        self.past.limits_vary, self.past.last_old_version = earlier.limits_vary, earlier.last_old_version
+        self.past.limits_vary = earlier.limits_vary
         self._made.clear()
         self.scripted_changes.clear()
         self.applied_index = self.known_index = 0

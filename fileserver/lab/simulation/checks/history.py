@@ -65,8 +65,6 @@ class HistoryChecker:
         self._limits = limits
         self.limits_vary = False
         """Whether a server has had another limit than the others, or than before."""
-        self.last_old_version = 0
-        """The last change in cluster version 1, which keeps neither replaced content nor the ends of transactions."""
         self._last_without_details = 0
         """The last change before servers recorded dates and attributes."""
         self._kept = [Kept(0, 0, 1, 1)]
@@ -298,7 +296,7 @@ class HistoryChecker:
         by, content = self._model.replaced.get(version, (0, b""))
         if isinstance(query, Read) and kept.first_with_content <= by <= kept.version:
             is_forgotten, is_same_file = version < kept.first_with_content, self._model.changes[by].name == query.name
-            is_promised = by > self.last_old_version and self._model.changes[by].what is not EventKind.APPEND
+            is_promised = self._model.changes[by].what is not EventKind.APPEND
             if reply == Reply(b"CONTENTS %d %d 0" % (version, len(content)), content):
                 if is_same_file and (is_forgotten or self.limits_vary or self._may_lack(version, kept)):
                     return True

@@ -41,10 +41,10 @@ def test_a_folder_is_listed_in_order_of_path(client: Client) -> None:
     assert client.asks(b"dir none/\r\ninfo none\r\n") == b"DIR 0\r\n\r\nERR_FILE_NOT_FOUND\r\n"
 
 
-def test_only_the_current_version_has_attributes(client: Client) -> None:
+def test_earlier_versions_have_attributes_too(client: Client) -> None:
     assert client.asks((attributes(b'{"a": "b"}') + b"write x 2\r\nxy\r\n") * 2) == b"OK 7\r\nOK 8\r\n"
     assert client.asks(b"fetch x 1 1 8\r\n").endswith(b' {"a": "b"}\r\ny\r\n')
-    assert client.asks(b"fetch x 1 1 7\r\n") == b"CONTENTS 7 1 0 2 @0 {}\r\ny\r\n"
+    assert client.asks(b"fetch x 1 1 7\r\n") == b'CONTENTS 7 1 0 2 @0 {"a": "b"}\r\ny\r\n'
 
 
 def test_changes_by_prefix_count_their_files(client: Client) -> None:
