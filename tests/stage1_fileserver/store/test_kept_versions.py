@@ -177,7 +177,7 @@ def test_a_version_has_its_date_attributes_and_author(store):
     run(store, by(Author(b"anna"), propose(Write(b"s/a", b"two", 0, (("mode", "0600"),)))), date_us=TODAY_US + 1)
     run(store, by(Author(b"bob"), write(b"s/a", b"3")), by(Author(b"eve"), write(b"s/a", b"4")), date_us=TODAY_US + 2)
     second, third = find_version(store, b"s/a", 2), find_version(store, b"s/a", 3)
-    assert (second.client, second.file[4:], third.client) == (b"anna", ((("mode", "0600"),), TODAY_US + 1), b"bob")
+    assert (second.client, second.file[4:6], third.client) == (b"anna", ((("mode", "0600"),), TODAY_US + 1), b"bob")
 
 
 def test_nothing_is_kept_outside_the_rules_or_for_a_new_expiry(store):
