@@ -48,18 +48,18 @@ def encode_batch(
     """Encode a batch for any cluster version. Raises ValueError if its servers couldn't execute the batch."""
     if cluster_version > 1:
         return batches.encode_batch(proposals, cluster_version, compress=compress, date_us=date_us)
-    rows: list[_Item] = []
+    items: list[_Item] = []
     for proposal in proposals:
         check_proposal(proposal, cluster_version)
         if any(type(each) not in _LAYOUTS for each in proposal.commands):
             raise ValueError("cluster version 1 lacks a command")
-        rows += _rows_of(proposal)
-    operations = bytes([row[0] | _STAGED if isinstance(row[4], int) else row[0] for row in rows])
-    names, arguments, exptimes = [row[1] for row in rows], [row[2] for row in rows], [row[3] for row in rows]
-    contents = [_NUMBER.pack(row[4]) if isinstance(row[4], int) else row[4] for row in rows]
+        items += _items_of(proposal)
+    operations = bytes([item[0] | _STAGED if isinstance(item[4], int) else item[0] for item in items])
+    names, arguments, exptimes = [item[1] for item in items], [item[2] for item in items], [item[3] for item in items]
+    contents = [_NUMBER.pack(item[4]) if isinstance(item[4], int) else item[4] for item in items]
     if max(exptimes, default=0) > MAX_EXPTIME_SECONDS:
         raise ValueError(f"cluster version 1 has no limits or flags over {MAX_EXPTIME_SECONDS}")
-    count, flags = len(rows), 0
+    count, flags = len(items), 0
     buffers = [operations, bytes(map(len, names)), sizes_column(count).pack(*map(len, contents))]
     for flag, numbers in ((_ARGUMENTS, arguments), (_EXPTIMES, exptimes)):
         if any(numbers):
@@ -71,13 +71,13 @@ def encode_batch(
     return b"".join([BATCH_MARK, _HEAD.pack(flags, count), *buffers, *names, *contents])
 
 
-def _rows_of(proposal: Proposal) -> Iterator[_Item]:
+def _items_of(proposal: Proposal) -> Iterator[_Item]:
     commands, staged = proposal.commands, proposal.staged
     if proposal.author is not None:
         yield _BY, proposal.author.name, proposal.author.credential, 0, b""
     if proposal.once is not None:
         yield _ONCE, proposal.once.client, proposal.once.number, 0, b""
-    flags = [row for row in map(_flags_row, commands) if row is not None]
+    flags = [item for item in map(_flags_item, commands) if item is not None]
     if flags and (proposal.is_transaction or proposal.once is not None):
         # A repeated request would set the flags again, on whatever the file is by then.
         raise ValueError("cluster version 1 can't set flags in a transaction or with a request id")
@@ -86,16 +86,16 @@ def _rows_of(proposal: Proposal) -> Iterator[_Item]:
         yield _TOGETHER, b"", len(commands), 0, whole if staged is None else staged.number
         sizes = [size_of(content_in(command)) for command in commands] if staged is None else staged.sizes
         for command, size in zip(commands, sizes, strict=True):
-            yield _row_of(command, size or b"")
+            yield _item_of(command, size or b"")
     elif isinstance(commands[0], c.Check):
         raise ValueError("cluster version 1 has checks only in transactions")
     else:
         content = getattr(commands[0], _LAYOUTS[type(commands[0])].content, b"")
-        yield _row_of(commands[0], bytes_of(content) if staged is None else staged.number)
+        yield _item_of(commands[0], bytes_of(content) if staged is None else staged.number)
         yield from flags
 
 
-def _row_of(command: Command, content: bytes | int) -> _Item:
+def _item_of(command: Command, content: bytes | int) -> _Item:
     if getattr(command, "modified_us", 0):
         raise ValueError("cluster version 1 has no dates")
     layout = _LAYOUTS[type(command)]
@@ -105,8 +105,8 @@ def _row_of(command: Command, content: bytes | int) -> _Item:
     return layout.operation, getattr(command, layout.name, b""), argument, getattr(command, layout.exptime, 0), content
 
 
-def _flags_row(command: Command) -> _Item | None:
-    """Return the row that changes the flags after a command; None if it needs none."""
+def _flags_item(command: Command) -> _Item | None:
+    """Return the item that changes the flags after a command; None if it needs none."""
     if isinstance(command, c.Write | c.Cas | c.ImportFile) and command.attributes:
         flags = flags_of(command.attributes)
         if command.attributes != with_flags(flags):
