@@ -1,6 +1,6 @@
 """Which versions of the history were made at one instant: by a transaction, or by a command with several events.
 
-Only bounds of two or more versions are recorded, so plain writes cost nothing. Each expiry stands alone.
+Only transactions of two or more versions are recorded, so plain writes cost nothing. Each expiry stands alone.
 """
 
 from __future__ import annotations
