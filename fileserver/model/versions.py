@@ -35,22 +35,17 @@ PREVIOUS_VERSION: Final = SUPPORTED_VERSION - 1
 VERSION_4: Final = 4
 
 # For replaying the logs of older releases with the results that they had.
-TYPED_BATCHES_SINCE: Final = 2
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
-SUBSCRIPTIONS_SINCE: Final = 2
 REAL_FILES_SINCE: Final = 2
-"""Files have dates, attributes and long names, and the history keeps replaced content."""
+"""Files have dates, attributes and long names."""
 BLOBS_SINCE: Final = 2
 """Large content is in blobs, which snapshots only refer to."""
 RECENT_IMPORTS_SINCE: Final = 2
 """An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""
-SEPARATE_LARGE_SINCE: Final = 3
-"""Large content doesn't displace small content from the history, and copies and renames aren't charged for theirs."""
 BOUNDED_WORK_SINCE: Final = 3
 ORIGINS_SINCE: Final = 3
 """Files keep their identities, and have the dates of their renames."""
 EDITS_SINCE: Final = 3
-BLOB_COLUMNS_SINCE: Final = 3
 STAGING_DEADLINES_SINCE: Final = 3
 UNUSED_BYTES_COUNT_SINCE: Final = 3
 """Quotas count whole blobs, also if a file or an upload has only a range of one."""

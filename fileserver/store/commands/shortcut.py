@@ -13,7 +13,6 @@ from fileserver.model.files import File, Name, deadline_after
 from fileserver.model.metadata import ACCESS_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
-from fileserver.model.versions import TYPED_BATCHES_SINCE
 from fileserver.store.formats.writes import Writes
 from fileserver.store.state import State
 from fileserver.store.tables.files.stored_file import as_file
@@ -33,8 +32,7 @@ def write_all(state: State, writes: Writes) -> range | None:
     if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
         return None
     if state.users.by_name or state.table.quotas.by_prefix:
-        # Servers of version 1 keep such writes in separate rows of the history, which is trimmed by row.
-        if state.cluster_version < TYPED_BATCHES_SINCE or not state.table.has_room(names, writes.sizes):
+        if not state.table.has_room(names, writes.sizes):
             return None
         if state.users.by_name:
             if not _are_permitted(state, writes):

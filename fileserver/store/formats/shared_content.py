@@ -19,7 +19,6 @@ from typing import Any, Final
 from fileserver.model.blobs import Blob, BlobId, Extent, is_blob
 from fileserver.model.contents import PIECE_BYTES, Piece, Rope
 from fileserver.model.files import Attributes
-from fileserver.model.versions import BLOB_COLUMNS_SINCE, REAL_FILES_SINCE
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
@@ -36,17 +35,13 @@ _as_blob_id: Final = partial(tuple.__new__, BlobId)
 class PieceWriter:
     """Numbers the pieces and ropes that are written."""
 
-    def __init__(self, cluster_version: int) -> None:
-        self._shares: Final = cluster_version >= REAL_FILES_SINCE
-        self._has_columns: Final = cluster_version >= BLOB_COLUMNS_SINCE
+    def __init__(self) -> None:
         self._numbers: Final[dict[int, int]] = {}
         """By id. All pieces existed when the snapshot began, so no two have the same, even if one is freed since."""
         self._rope_numbers: Final[dict[int, int]] = {}
 
     def encode(self, pieces: Iterable[Any]) -> list[Any]:
         """Return loose pieces, or their numbers. What isn't a byte string is left as it is."""
-        if not self._shares:
-            return [*pieces]
         return [
             self._number(piece) if type(piece) is bytes and len(piece) >= SHARED_BYTES_MIN else piece
             for piece in pieces
@@ -58,15 +53,13 @@ class PieceWriter:
 
     def is_plain(self, rope: Rope) -> bool:
         """Return whether a rope goes into the columns of `encode_plain`."""
-        return (
-            self._has_columns
-            and len(rope) < SHARED_PIECES_MIN
-            and all(type(piece) is Extent and piece.end - piece.start == piece.blob.id.size for piece in rope)
+        return len(rope) < SHARED_PIECES_MIN and all(
+            type(piece) is Extent and piece.end - piece.start == piece.blob.id.size for piece in rope
         )
 
     def earlier_rope(self, rope: Rope) -> int | None:
         """Return the number of a rope if it has been written before. Otherwise it has to be written now."""
-        if not self._shares or len(rope) < SHARED_PIECES_MIN:
+        if len(rope) < SHARED_PIECES_MIN:
             return None
         count = len(self._rope_numbers)
         number = self._rope_numbers.setdefault(id(rope), count)

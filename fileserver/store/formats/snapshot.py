@@ -125,7 +125,7 @@ class StoreSnapshot:
         self._purged_blobs = state.sealer.table.purged.copy()
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
-        self._writer = PieceWriter(state.cluster_version)
+        self._writer = PieceWriter()
         self._chunks = self._all_chunks()
 
     def __iter__(self) -> Iterator[bytes]:
