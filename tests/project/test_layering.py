@@ -58,7 +58,7 @@ FOLDERS = {
         "http",
         "server",
     ),
-    "fileserver.gateway": ("asyncio_channel", "asyncio_driver", "sessions", "http", "s3", "rest", "serving"),
+    "fileserver.gateway": ("asyncio_channel", "asyncio_driver", "upstreams", "http", "s3", "rest", "serving"),
     "fileserver.cli": (
         "terminal",
         "common",
