@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import re
 import zlib
+from collections.abc import Callable
+from functools import partial
 from itertools import chain
+from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
@@ -100,8 +103,23 @@ class File(NamedTuple):
 FOLDER: Final = File(0, 0, 0, b"")
 """Stands for a folder in a listing."""
 
+StoredFile: TypeAlias = tuple[int, int, int, Content, Attributes, int, PackedOrigin]
+"""The fields of a `File` as a plain tuple.
+
+Python's garbage collector soon ignores plain tuples of numbers and strings. It would visit every `File` each time,
+which takes 0.4 s for a million files: longer than an election timeout. An eighth field would cost each file 16 bytes,
+so new fields belong in `Origin`.
+"""
+
+NO_FILE: Final[StoredFile] = (*File(0, 0, 0, b""),)
+"""Stands for a file that doesn't exist. Compare with ``is``."""
+
+as_file: Final[Callable[[StoredFile], File]] = partial(tuple.__new__, File)
+"""Convert a stored file, twice as fast as ``File(*stored)``."""
+size_in: Final[Callable[[StoredFile], int]] = itemgetter(File._fields.index("size"))
 
 ORIGIN_KEY: Final = ""
+"""The key of a folded origin. Clients can't use it."""
 is_folded_origin: Final = re.compile(f"[0-9]{{1,18}}( [0-9]{{1,19}}){{1,{len(Origin._fields) - 1}}}").fullmatch
 
 
@@ -144,8 +162,7 @@ def with_flags(flags: int, attributes: Attributes = ()) -> Attributes:
 
 def with_tags(tags: str, attributes: Attributes) -> Attributes:
     """Return the attributes with the tags replaced; empty ones remove the attribute."""
-    others = [pair for pair in attributes if pair[0] != TAGS_ATTRIBUTE]
-    return tuple(sorted([*others, (TAGS_ATTRIBUTE, tags)]) if tags else others)
+    return merged_attributes(attributes, ((TAGS_ATTRIBUTE, tags),))
 
 
 def tags_checksum(attributes: Attributes) -> int:

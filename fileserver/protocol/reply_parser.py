@@ -64,7 +64,7 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.file_locks import Claim, parse_spans
-from fileserver.model.files import MICROSECONDS, File, Name, Origin, with_flags
+from fileserver.model.files import MICROSECONDS, File, Name, Origin, as_file, with_flags
 from fileserver.model.keeping.kept import Instant, Unknown
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
@@ -80,7 +80,6 @@ from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError
 T = TypeVar("T")
 HIDDEN_TOKEN: Final = b"*"
 """Stands for the hash of a user's token, which servers don't send."""
-_file: Final[Callable[[tuple[object, ...]], File]] = partial(tuple.__new__, File)
 """Make a `File` from all of its fields, in half the time that its constructor takes."""
 _event: Final[Callable[[tuple[object, ...]], Event]] = partial(tuple.__new__, Event)
 
@@ -326,7 +325,7 @@ def _contents(
         origin = Origin(int(identity)).packed if identity and identity != version else ()
         file = File(int(version), int(exptime) * MICROSECONDS, int(file_size), b"", attributes, int(date or 0), origin)
         return Excerpt(file, 0, content, bool(date), bool(identity))
-    return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0, ())), 0)
+    return Contents(as_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0, ())), 0)
 
 
 def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
@@ -339,12 +338,12 @@ def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]
     if flags:
         attributes = with_flags(int(flags), attributes)
     details = attributes, int(date or 0), Origin(*map(int, numbers.split(b","))).packed if numbers else ()
-    return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, *details))
+    return name, as_file((int(version), int(exptime) * MICROSECONDS, int(size), content, *details))
 
 
 def _file_page(lines: bytes) -> FilePage:
     files = [
-        (name, _file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0, ())))
+        (name, as_file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0, ())))
         for name, version, size, exptime in _LISTED_FILE.matches(lines)
     ]
     return FilePage(files, 0)

@@ -37,7 +37,16 @@ import attrs
 from fileserver.model.commands import Cas, Proposal, Result, Write
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, File, Name, attributes_bytes, deadline_after
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    DATE_US_MAX,
+    File,
+    Name,
+    as_file,
+    attributes_bytes,
+    deadline_after,
+    size_in,
+)
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
@@ -57,7 +66,6 @@ from fileserver.store.formats.released.history import forget_removed_blobs
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
-from fileserver.store.tables.files.stored_file import as_file, size_in
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import last_skipped_version

@@ -25,10 +25,9 @@ from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
 from fileserver.model.contents import size_of
-from fileserver.model.files import attributes_bytes
+from fileserver.model.files import StoredFile, as_file, attributes_bytes
 from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RULES, USERS
 from fileserver.store.store import Store
-from fileserver.store.tables.files.stored_file import StoredFile, as_file
 from fileserver.store.tables.history.history import EDITED_SHARE
 from fileserver.store.tables.history.slots import CHANGE_BYTES
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US

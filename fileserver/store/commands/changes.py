@@ -32,6 +32,7 @@ from fileserver.model.files import (
     Name,
     PackedOrigin,
     after_edit,
+    as_file,
     attributes_bytes,
     deadline_after,
 )
@@ -46,7 +47,6 @@ from fileserver.store.queries.past import Past
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
-from fileserver.store.tables.files.stored_file import as_file
 from fileserver.store.tables.multipart_table import UploadChange
 
 PATCHED_PIECES_MAX: Final = 30_000
@@ -266,8 +266,7 @@ class Changes:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        new = File(old.version, deadline_us, old.size, old.content, attributes, old.modified_us, old.origin)
-        effect = self._add(None, name, old, new)
+        effect = self._add(None, name, old, old._replace(deadline_us=deadline_us, attributes=attributes))
         effect.new_layout = effect.old_layout
 
     def delete(self, name: Name) -> None:

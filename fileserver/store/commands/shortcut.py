@@ -9,13 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import repeat
 
-from fileserver.model.files import File, Name, deadline_after
+from fileserver.model.files import File, Name, as_file, deadline_after
 from fileserver.model.metadata import ACCESS_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.store.formats.writes import Writes
 from fileserver.store.state import State
-from fileserver.store.tables.files.stored_file import as_file
 from fileserver.store.tables.kept.version_table import Change
 
 

@@ -25,7 +25,7 @@ import cbor2
 
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
-from fileserver.model.files import Attributes, File, unfold_origin, with_flags
+from fileserver.model.files import Attributes, File, as_file, unfold_origin, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
@@ -80,7 +80,6 @@ from fileserver.store.formats.snapshot_chunks import (
 )
 from fileserver.store.state import State
 from fileserver.store.tables.date_table import DateTable
-from fileserver.store.tables.files.stored_file import as_file
 from fileserver.store.tables.imports import Import
 from fileserver.store.tables.staging_table import StagedContent
 

@@ -25,16 +25,19 @@ from fileserver.model.files import (
     FLAGS_ATTRIBUTE,
     FLAGS_MAX,
     NAME_BYTES_MAX,
+    NO_FILE,
     Attributes,
     File,
     Name,
     PackedOrigin,
+    StoredFile,
+    as_file,
     fold_origin,
+    size_in,
 )
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import Layout
 from fileserver.store.tables.files.path_index import PathIndex
-from fileserver.store.tables.files.stored_file import NO_FILE, StoredFile, as_file, size_in
 from fileserver.store.tables.files.views import PathView, StoreView
 from fileserver.store.tables.quota_table import QuotaTable
 

@@ -31,10 +31,9 @@ import attrs
 from sortedcontainers import SortedKeyList, SortedList
 
 from fileserver.model.contents import pieces_of
-from fileserver.model.files import FOLDER, File
+from fileserver.model.files import FOLDER, NO_FILE, File, StoredFile, as_file, size_in
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges
 from fileserver.store.tables.files.path_index import PathIndex
-from fileserver.store.tables.files.stored_file import NO_FILE, StoredFile, as_file, size_in
 
 SAVED_FILE_BYTES: Final = 300
 """The memory that a saved record takes, in addition to its content."""
