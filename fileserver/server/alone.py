@@ -16,6 +16,7 @@ from fileserver.host.ports import listen
 from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import BlobId, BlobIds, Extent
+from fileserver.model.commands import Proposal
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -146,9 +147,9 @@ class AloneBackend:
         """Return why changes are refused while memory is short."""
         return self.memory.refusal
 
-    def upgrade_needed(self, cluster_version: int) -> Error:
-        """Return an error that never occurs, since this server uses the highest version."""
-        return Invalid(Reason.UPGRADING, (cluster_version, SUPPORTED_VERSION))
+    def upgrade_needed(self, _proposal: Proposal) -> Error | None:
+        """Refuse nothing, since this server uses the highest version."""
+        return None
 
     def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error:
         """Refuse requests that need other servers."""

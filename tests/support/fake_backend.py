@@ -93,8 +93,9 @@ class ManualBackend:
     def refusal(self) -> Error | None:
         return self.refused
 
-    def upgrade_needed(self, cluster_version: int) -> Error:
-        return Invalid(Reason.UPGRADING, (cluster_version, self.store.cluster_version))
+    def upgrade_needed(self, proposal: Proposal) -> Error | None:
+        version = self.store.cluster_version
+        return Invalid(Reason.UPGRADING, (SUPPORTED_VERSION, version)) if proposal.is_too_new_for(version) else None
 
     def administer(self, request: AdminRequest) -> None:
         self.administered.append(request)

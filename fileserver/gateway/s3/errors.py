@@ -54,8 +54,6 @@ _CODE_OF_REASON: Final[dict[Reason | None, str]] = {
     Reason.TOO_LARGE: "EntityTooLarge",
     Reason.CONTENT_TOO_LARGE: "EntityTooLarge",
     Reason.BAD_TAGS: "InvalidTag",
-    Reason.NEEDS_UPGRADE: "NotImplemented",
-    Reason.UPGRADING: "NotImplemented",
 }
 _REQUEST_NUMBERS: Final = count(secrets.randbits(63))
 

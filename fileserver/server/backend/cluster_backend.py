@@ -13,6 +13,7 @@ from typing import Final, assert_never
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import BlobId, BlobIds, Extent
+from fileserver.model.commands import Proposal
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
@@ -247,9 +248,9 @@ class ClusterBackend:
         raft = self._node.raft
         return None if self._config.forward or raft.is_leader or raft.leader_id is None else redirect_to_leader(raft)
 
-    def upgrade_needed(self, cluster_version: int) -> Error:
-        """Return the error for a command that needs a higher cluster version than the one in use."""
-        return upgrade_needed(self._node, cluster_version)
+    def upgrade_needed(self, proposal: Proposal) -> Error | None:
+        """Return an error if a proposal needs a higher cluster version than the one in use."""
+        return upgrade_needed(self._node, proposal)
 
     def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error | None:
         """Begin what an admin asks for, or return why that isn't possible."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from fileserver.model.commands import Proposal
 from fileserver.model.errors import Invalid, NotApplied, Reason, Redirect
-from fileserver.model.versions import FIRST_RELEASES
+from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
 from fileserver.server.backend.members import members_of
 from raftnode.node.node import Node
 from statemachine.raft import Raft
@@ -58,21 +59,23 @@ def redirect_to_successor(raft: Raft) -> Redirect | NotApplied:
     return Redirect(str(others[ranked[0]].client)) if ranked else NotApplied(Reason.NO_LEADER)
 
 
-def upgrade_needed(node: Node, cluster_version: int) -> Invalid | NotApplied:
-    """Return the error for a request that needs a higher cluster version than this server has applied.
+def upgrade_needed(node: Node, proposal: Proposal) -> Invalid | NotApplied | None:
+    """Return an error if a proposal needs a higher cluster version than this server has applied.
 
     Clients give up after `Invalid`, so a server that may have missed the upgrade sends them on with `NotApplied`.
     """
+    if not proposal.is_too_new_for(node.replica.version.number):
+        return None
     raft = node.raft
-    old = [each for each in raft.configuration.members if (node.supported_version(each) or 0) < cluster_version]
+    old = [each for each in raft.configuration.members if (node.supported_version(each) or 0) < SUPPORTED_VERSION]
     is_old_one_connected = any(map(node.supported_version, old))
     is_current = raft.leader_id is not None and node.replica.applied_index >= raft.known_commit_index
     if not (node.has_caught_up_once and (is_old_one_connected or is_current)):
         return timeout_cause(node) if raft.leader_id is None else NotApplied(Reason.CATCHING_UP)
-    versions = cluster_version, node.replica.version.number
+    versions = SUPPORTED_VERSION, node.replica.version.number
     if not old:
         return Invalid(Reason.UPGRADING, versions)
-    return Invalid(Reason.NEEDS_UPGRADE, (*versions, _listed(old), FIRST_RELEASES[cluster_version]))
+    return Invalid(Reason.NEEDS_UPGRADE, (*versions, _listed(old), FIRST_RELEASES[SUPPORTED_VERSION]))
 
 
 def _listed(servers: Iterable[int]) -> str:

@@ -7,6 +7,7 @@ from typing import Protocol, TypeAlias
 
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import BlobId, BlobIds, Extent
+from fileserver.model.commands import Proposal
 from fileserver.model.errors import Error
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.batches import ChangeBatch, QueryBatch
@@ -74,8 +75,8 @@ class Backend(Protocol):
     def refusal(self) -> Error | None:
         """Return why no change can be accepted now, if so: for example overload, or a full disk."""
 
-    def upgrade_needed(self, cluster_version: int) -> Error:
-        """Return the error for a command that needs a higher cluster version than the one in use."""
+    def upgrade_needed(self, proposal: Proposal, /) -> Error | None:
+        """Return an error if a proposal needs a higher cluster version than the one in use."""
 
     def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error | None:
         """Begin what an admin asks for, or return why that isn't possible."""

@@ -173,8 +173,8 @@ class Service:
     def refusal(self, proposal: Proposal) -> Error | None:
         """Return why a proposal can't be accepted now, if so."""
         declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
-        if proposal.is_too_new_for(self.store.cluster_version):
-            return self._backend.upgrade_needed(SUPPORTED_VERSION)
+        if (too_new := self._backend.upgrade_needed(proposal)) is not None:
+            return too_new
         refusal = self._refusal
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
             return refusal if not declarations or any(each.needs_memory for each in declarations) else None

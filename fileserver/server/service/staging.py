@@ -33,7 +33,6 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
-from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller, guarded
@@ -193,8 +192,7 @@ class Staging:
         if self._caller.keeps_access:
             stagings.backend.store.keep_access(self._proposal)
         self._phase, self._since_us = _Phase.DRAINING, stagings.scheduler.now_us()
-        if proposal.is_too_new_for(stagings.backend.store.cluster_version):
-            self._error = stagings.backend.upgrade_needed(SUPPORTED_VERSION)
+        self._error = stagings.backend.upgrade_needed(proposal) or self._error
         if self._error is not None:
             self.give_up(self._error)
         else:

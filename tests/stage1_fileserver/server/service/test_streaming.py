@@ -18,7 +18,17 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of, pieces_of
-from fileserver.model.errors import DENIED, OVER_QUOTA, STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
+from fileserver.model.errors import (
+    DENIED,
+    OVER_QUOTA,
+    STAGING_LOST,
+    Busy,
+    Error,
+    Invalid,
+    NotApplied,
+    OutcomeUnknown,
+    Reason,
+)
 from fileserver.model.users import hash_token
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
@@ -516,7 +526,7 @@ def test_a_transaction_may_need_a_higher_version_after_its_content(monkeypatch: 
     monkeypatch.setitem(DECLARATIONS, Copy, DECLARATIONS[Copy]._replace(since=4))
     client = Client(Server(cluster_version=3), max_file_bytes=MAX_FILE_BYTES)
     replies = streamed(client, b"begin\r\n" + request(b"write x") + b"copy x y\r\ncommit\r\n")
-    assert replies == OK + QUEUED * 2 + encode_error(client.backend.upgrade_needed(4))
+    assert replies == OK + QUEUED * 2 + encode_error(Invalid(Reason.UPGRADING, (4, 3)))
 
 
 # memcached
