@@ -267,14 +267,16 @@ class HistoryRestore:
         require_numbers(kind, start, end, deadline_us, clock_us)
         if type(name) is not bytes or type(client) is not bytes:
             raise BadSnapshot("a name in the history is not a byte string")
-        lineages, lineage = self._history.lineages, 0
-        content = self._file(name).content if field == SHARED else self._take_pieces() if field == IN_PIECES else field
-        if type(content) is int and 0 < content <= lineages.last_number:
-            content, lineage = None, content
+        lineages = self._history.lineages
+        lineage = field if type(field) is int and 0 < field <= lineages.last_number else 0
+        content: Content | None = None if lineage else field
+        if field in (SHARED, IN_PIECES):
+            content = self._file(name).content if field == SHARED else self._take_pieces()
         _check_content(content, end - start)
-        if type(content) is tuple:
+        if isinstance(content, tuple):
             owner = name if field == SHARED and name not in lineages.current else None
-            content, lineage = None, lineages.add(Lineage(content, end, end, self._history.next_version, owner))
+            lineage = lineages.add(Lineage(content, end, end, self._history.next_version, owner))
+            content = None
         return OneChange(name, int(EventKind(kind)), clock_us, client, deadline_us, start, end, content, lineage)
 
     def _read_replaced(self, fields: Sequence[Any]) -> None:
