@@ -53,6 +53,8 @@ QUICK = (
 """A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
 NOT_QUICK = tuple(f"{PARTS['stage1']}/{folder}" for folder in ("cli", "gateway/s3/handlers", "local_cluster", "mount"))
 COVERED = (
+    "tests/stage1_fileserver/backup/test_file_fields.py",
+    "tests/stage1_fileserver/backup/test_origins.py",
     "tests/stage1_fileserver/server/service/test_buckets.py",
     "tests/stage1_fileserver/server/service/test_dumps.py",
     "tests/stage1_fileserver/server/service/test_file_locks.py",
