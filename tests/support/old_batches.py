@@ -31,7 +31,7 @@ from fileserver.store.formats.released.legacy import (
 
 def needed_version(proposal: Proposal) -> int:
     """Return the lowest cluster version whose logs can have a proposal."""
-    needed = 1
+    needed = 4 if proposal.is_too_new_for(3) else 1
     for each in proposal.commands:
         attributes = getattr(each, "attributes", ())
         is_new = attributes and (proposal.is_transaction or proposal.once is not None or with_flags(0, attributes))
