@@ -27,6 +27,7 @@ class AcknowledgedBeforeSaved(BuggyServer):
 class LeaderCountsUnsavedEntries(BuggyServer):
     """The leader's disk fails while it writes a change that was acknowledged already, and the change is lost."""
 
+    first_seed = 4
     known_from = "canonical/raft#320"
     conditions = "faults=slow-disk,power-cut fault-pause-us=500000 think-us=50000"
 

@@ -144,6 +144,7 @@ class MembersForgottenAtRestart(BuggyServer):
 class MembersMissingInSnapshots(BuggyServer):
     """A restarted server counts votes of servers that have left."""
 
+    first_seed = 11
     conditions = f"{CONDITIONS} snapshot-log-bytes=70"
 
     def start(self) -> None:
@@ -167,7 +168,7 @@ class MembersKeptAfterTruncation(BuggyServer):
     """A server goes on with members that were never agreed on."""
 
     conditions = "faults=members,partition fault-pause-us=300000 servers=5 think-us=100000"
-    first_seed = 6
+    first_seed = 7
 
     def start(self) -> None:
         """Let a truncated log leave the members as they are."""
