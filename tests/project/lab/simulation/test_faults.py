@@ -17,8 +17,10 @@ from fileserver.store.tables.imports import SKIPPED_VERSIONS
 SECOND_US = 1_000_000
 CALM = (
     "servers=5 clients=2 fault-pause-us=2000000 "
-    "loss=0.0 repeats=0.0 long-delays=0.0 in-order=yes delay-us-max=500 apply-us=0 turn-us=0 keepers=0 publishers=0"
+    "loss=0.0 repeats=0.0 long-delays=0.0 in-order=yes delay-us-max=500 apply-us=0 turn-us=0 keepers=0 publishers=0 "
+    "programs=0 followers=0 lockers=0 memcached=0 careless=0 verifiers=0 uploaders=0 mounts=0"
 )
+"""Few clients: most of a run's time would go to their requests, and these tests are about the faults."""
 
 
 @attrs.define
@@ -200,5 +202,5 @@ def test_leaders_hand_over() -> None:
 
 
 def test_faults_are_drawn_from_the_seed() -> None:
-    assert run("kill,partition", seed=8)[1].faults == run("kill,partition", seed=8)[1].faults
-    assert run("kill,partition", seed=8)[1].faults != run("kill,partition", seed=9)[1].faults
+    first, again, other = (run("kill,partition", seed=seed)[1].faults for seed in (8, 8, 9))
+    assert first == again != other

@@ -40,8 +40,12 @@ def same(outcome: Outcome) -> Outcome:
     return attrs.evolve(outcome, cpu_seconds=0.0)
 
 
-def test_a_run_is_good_and_has_figures() -> None:
-    outcome = run(MIXED)
+@pytest.fixture(scope="module")
+def outcome() -> Outcome:
+    return run(MIXED)
+
+
+def test_a_run_is_good_and_has_figures(outcome: Outcome) -> None:
     assert outcome.failure is None
     assert outcome.simulated_us > MIXED.duration_us
     assert outcome.operations == outcome.replies + outcome.unknown > 10
@@ -49,16 +53,15 @@ def test_a_run_is_good_and_has_figures() -> None:
     assert outcome.cpu_seconds > 0
 
 
-def test_the_same_trial_comes_to_the_same_and_another_does_not() -> None:
-    first = run(MIXED)
-    assert same(run(MIXED)) == same(first)
-    assert run(attrs.evolve(MIXED, seed=13)).digest != first.digest
-    assert run(attrs.evolve(MIXED, values={**MIXED.values, "loss": 0.11})).digest != first.digest
+def test_the_same_trial_comes_to_the_same_and_another_does_not(outcome: Outcome) -> None:
+    assert same(run(MIXED)) == same(outcome)
+    assert run(attrs.evolve(MIXED, seed=13)).digest != outcome.digest
+    assert run(attrs.evolve(MIXED, values={**MIXED.values, "loss": 0.11})).digest != outcome.digest
 
 
-def test_to_watch_changes_nothing() -> None:
+def test_to_watch_changes_nothing(outcome: Outcome) -> None:
     lines: list[str] = []
-    assert same(run(MIXED, Trace(lines.append))) == same(run(MIXED))
+    assert same(run(MIXED, Trace(lines.append))) == same(outcome)
     assert len(lines) > 200
 
 
