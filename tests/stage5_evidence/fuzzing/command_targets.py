@@ -150,6 +150,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (part(7, b"x" * 40), propose(SealStaging(7, 30)), part(7, b"y"), write(b"big", 7), append(b"big", b"z")),
     (part(7, b"x" * 40), *map(propose, (SealStaging(7, 40), SealStaging(7, 1), CopyStaging(7, 8))), write(b"a", 8)),
     (part(7, b"x"), propose(StageBlob(7, 40, 1, b"big", 80)), propose(StageBlob(8, 1, 0, b"a", 0)), write(b"big", 7)),
+    tuple(Proposal((Write(b"a", b"", 0, each),), keeps_access=True) for each in ((("mode", "0600"), ("uid", "7")), ())),
     (once(b"job", 1, propose(RefuseOverQuota(b"a"))), propose(CopyStaging(1, 2))),
     (_KEEP, write(b"a", b"new"), *map(propose, (Revert(b"a", 1), CopyVersion(b"a", 4, b"b"), RevertAll(b"", 4)))),
     (_KEEP, append(b"a", b"z"), delete(b"a"), *map(propose, (MarkDeleted(b"a"), DeleteVersion(b"a", 6), Purge(b"a")))),
