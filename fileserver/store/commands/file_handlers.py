@@ -95,14 +95,15 @@ def merged(old: Attributes, changes: Attributes) -> Attributes:
     return attributes
 
 
-def copy(command: commands.Copy, changes: Changes) -> int:
-    """Copy a file."""
-    changes.open(command.target)
-    file = require_version(changes.read(command.name), ANY_VERSION)
-    attributes = changes.overwriting(
-        command.target, file.attributes if command.keeps_attributes else command.attributes
-    )
-    return changes.copy(command.name, file, command.target, attributes).version
+def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int:
+    """Copy a file, or one of its versions."""
+    name, target = command.name, command.target
+    changes.open(target)
+    found = changes.read(name) if isinstance(command, commands.Copy) else changes.read_version(name, command.version)
+    file = require_version(found, ANY_VERSION)
+    attributes = changes.overwriting(target, file.attributes if command.keeps_attributes else command.attributes)
+    make_copy = changes.copy if isinstance(command, commands.Copy) else changes.copy_version
+    return make_copy(name, file, target, attributes).version
 
 
 def rename(command: commands.Rename, changes: Changes) -> int:

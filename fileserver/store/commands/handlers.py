@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from typing import assert_never
+
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION
+from fileserver.model.errors import WrongVersion
 from fileserver.model.files import File
-from fileserver.store.commands import admin_handlers, file_handlers, memcached_handlers, upload_handlers
+from fileserver.store.commands import admin_handlers, file_handlers, kept_handlers, memcached_handlers, upload_handlers
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.compaction import compact
 from fileserver.store.commands.file_handlers import parameters, require_version, require_version_or_absence
-from fileserver.store.commands.kept_handlers import handle_kept
 from fileserver.store.commands.lock_handlers import check_lease, resume_lease, set_lease, set_locks
 from fileserver.store.refused import Refused
 
@@ -54,7 +56,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: 
             check_lease(command, changes)
         case commands.SetLocks():
             return set_locks(command, changes)
-        case commands.Copy():
+        case commands.Copy() | commands.CopyVersion():
             return file_handlers.copy(command, changes)
         case commands.Rename():
             return file_handlers.rename(command, changes)
@@ -134,6 +136,31 @@ def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: 
                 purges.erased[command.server_id] = command.purges
         case commands.ForgetDeleted():
             changes.state_as(Role.ANYONE).history.forget_deleted(command.first_version, command.last_version)
+        case commands.SetRule():
+            # A restore sets its rules first, so that files which expire meanwhile are kept.
+            kept_handlers.set_rule(
+                command, changes.state_as(Role.OPERATOR if changes.rights.has_all else Role.ADMIN, command.name)
+            )
+        case commands.SetLifecycle():
+            kept_handlers.set_lifecycle(command, changes.state_as(Role.ADMIN, command.name))
+        case commands.Revert():
+            deadline_us = current.deadline_us if (current := changes.open(command.name)) else 0
+            file = require_version(changes.read_version(command.name, command.version), ANY_VERSION)
+            return changes.revert(command.name, file, deadline_us).version
+        case commands.RevertAll():
+            return kept_handlers.revert_all(command, changes)
+        case commands.MarkDeleted():
+            if (current := changes.open(command.name)) is not None:
+                raise Refused(WrongVersion(current.version))
+            return changes.mark_deleted(command.name)
+        case commands.Purge():
+            return kept_handlers.purge(command, changes.state_as(Role.ADMIN, command.name))
+        case commands.DeleteVersion():
+            kept_handlers.delete_version(command, changes)
+        case commands.RemoveDue():
+            kept_handlers.remove_due(command, changes)
+        case commands.ImportVersion():
+            kept_handlers.import_version(command, changes.state_as(Role.OPERATOR))
         case _:
-            return handle_kept(command, changes)
+            assert_never(command)
     return 0

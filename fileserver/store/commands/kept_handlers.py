@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import Final, TypeAlias, assert_never
+from typing import Final
 
 from fileserver.model.commands import (
     ANY_VERSION,
     BY_PREFIX_FILES_MAX,
     SAME_LIMIT,
     TRANSACTION_COMMANDS_MAX,
-    CopyVersion,
     DeleteVersion,
     ImportVersion,
-    MarkDeleted,
     Purge,
     RemoveDue,
-    Revert,
     RevertAll,
     SetLifecycle,
     SetRule,
@@ -38,71 +35,13 @@ from fileserver.store.tables.kept.dump_view import UNBROKEN, is_charged_elsewher
 from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, PAST, TOMBSTONE, Row
 from fileserver.store.tables.purges import Purged
 
-KeptCommand: TypeAlias = (
-    SetRule
-    | SetLifecycle
-    | Revert
-    | RevertAll
-    | CopyVersion
-    | MarkDeleted
-    | Purge
-    | DeleteVersion
-    | RemoveDue
-    | ImportVersion
-)
 _STATES: Final = frozenset(map(int, RuleState))
 _TRANSACTION_VERSIONS_MAX: Final = 2 * (BY_PREFIX_FILES_MAX + TRANSACTION_COMMANDS_MAX)
 """A rename takes two versions."""
 
 
-def handle_kept(command: KeptCommand, changes: Changes) -> int:
-    """Execute a command and return its result. Raises Refused."""
-    match command:
-        case SetRule():
-            # A restore sets its rules first, so that files which expire meanwhile are kept.
-            _set_rule(command, changes.state_as(Role.OPERATOR if changes.rights.has_all else Role.ADMIN, command.name))
-        case SetLifecycle():
-            _set_lifecycle(command, changes.state_as(Role.ADMIN, command.name))
-        case Revert():
-            deadline_us = current.deadline_us if (current := changes.open(command.name)) else 0
-            file = _require_version(command.name, command.version, changes)
-            return changes.revert(command.name, file, deadline_us).version
-        case RevertAll():
-            return _revert_all(command, changes)
-        case CopyVersion():
-            changes.open(command.target)
-            file = _require_version(command.name, command.version, changes)
-            attributes = changes.overwriting(
-                command.target, file.attributes if command.keeps_attributes else command.attributes
-            )
-            return changes.copy_version(command.name, file, command.target, attributes).version
-        case MarkDeleted():
-            if (current := changes.open(command.name)) is not None:
-                raise Refused(WrongVersion(current.version))
-            return changes.mark_deleted(command.name)
-        case Purge():
-            return _purge(command, changes.state_as(Role.ADMIN, command.name))
-        case DeleteVersion():
-            state = changes.state_as(Role.ADMIN, command.name)
-            versions = _versions_of(state.kept.find(command.name, command.id), command.id)
-            _delete_version(command, changes)
-            _erase(Purged(command.name, state.version, versions), state)
-        case RemoveDue():
-            _remove_due(command, changes)
-        case ImportVersion():
-            _import_version(command, changes.state_as(Role.OPERATOR))
-        case _:
-            assert_never(command)
-    return 0
-
-
-def _require_version(name: Name, version: int, changes: Changes) -> File:
-    if (file := changes.read_version(name, version)) is None:
-        raise Refused(NOT_FOUND)
-    return file
-
-
-def _revert_all(command: RevertAll, changes: Changes) -> int:
+def revert_all(command: RevertAll, changes: Changes) -> int:
+    """Make the files with a prefix what they were at a version."""
     files = changes.differences(command.name, command.at)
     for name, file in files:
         if file is None:
@@ -120,7 +59,8 @@ def _has_white_space(prefix: Name) -> bool:
     return b"".join(prefix.split()) != prefix
 
 
-def _set_rule(command: SetRule, state: State) -> None:
+def set_rule(command: SetRule, state: State) -> None:
+    """Add, change or end a rule."""
     rules, limits = state.kept.rules.by_prefix, (command.age_us, command.versions)
     is_in_range = command.state in _STATES and all(SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
     if not is_in_range or _has_white_space(command.name):
@@ -139,7 +79,8 @@ def _set_rule(command: SetRule, state: State) -> None:
     state.on_rules_changed()
 
 
-def _set_lifecycle(command: SetLifecycle, state: State) -> None:
+def set_lifecycle(command: SetLifecycle, state: State) -> None:
+    """Replace a bucket's lifecycle rules."""
     bucket, lifecycles = command.name, state.kept.rules.lifecycles
     if not is_bucket(bucket):
         raise Refused(Invalid(Reason.BAD_LIFECYCLE))
@@ -185,7 +126,8 @@ def _erase(purged: Purged, state: State) -> None:
         table.reshaped[name] = None
 
 
-def _purge(command: Purge, state: State) -> int:
+def purge(command: Purge, state: State) -> int:
+    """Remove kept versions for good, and return their number."""
     name, index = command.name, state.kept.index
     if command.version == ANY_VERSION:
         found = index.rows_with(name, PAST) if command.is_prefix else index.rows_of(name, mask=PAST)
@@ -207,7 +149,15 @@ def _purge(command: Purge, state: State) -> int:
     return len(rows)
 
 
-def _delete_version(command: DeleteVersion, changes: Changes) -> None:
+def delete_version(command: DeleteVersion, changes: Changes) -> None:
+    """Remove a version by its id, and have its content erased."""
+    state = changes.state_as(Role.ADMIN, command.name)
+    versions = _versions_of(state.kept.find(command.name, command.id), command.id)
+    _remove_by_id(command, changes)
+    _erase(Purged(command.name, state.version, versions), state)
+
+
+def _remove_by_id(command: DeleteVersion, changes: Changes) -> None:
     name, state = command.name, changes.state_as(Role.ADMIN, command.name)
     kept, file = state.kept, state.table.get(name)
     row = kept.find(name, command.id)
@@ -257,7 +207,8 @@ def _replace_unkept(name: Name, file: File | None, changes: Changes) -> int:
     return effect.version
 
 
-def _remove_due(command: RemoveDue, changes: Changes) -> None:
+def remove_due(command: RemoveDue, changes: Changes) -> None:
+    """Remove a version, an upload or an ended rule if it is still due."""
     name, state = command.name, changes.state_as(Role.ADMIN, command.name)
     kept, due, file = state.kept, Due(state, state.clock_us, state.date_us), state.table.get(name)
     if command.upload:
@@ -279,7 +230,7 @@ def _remove_due(command: RemoveDue, changes: Changes) -> None:
 # Backups
 
 
-def _import_version(command: ImportVersion, state: State) -> None:
+def import_version(command: ImportVersion, state: State) -> None:
     """Add a row, unless that was done before, or the row or the content that it needs is gone."""
     if state.unfinished_import is None or not 0 < command.version < state.version:
         raise Refused(WrongVersion(state.version))
