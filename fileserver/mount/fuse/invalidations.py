@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
+from pathlib import Path
 from typing import Final
 
 from fileserver.mount.fuse import invalidator, wire
@@ -44,7 +45,7 @@ class Invalidations:
         self._waiters: Final = deque[tuple[int, asyncio.Future[None]]]()
         """Each waits until this many notifications are done."""
 
-    def start(self, device: int, *, can_expire: bool, on_failure: Callable[[], None]) -> None:
+    def start(self, device: int, top: Path, *, can_expire: bool, on_failure: Callable[[], None]) -> None:
         """Start the process. ``on_failure`` is called if it ends early. Raises OSError."""
         self._device, self._can_expire = device, can_expire
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -53,7 +54,7 @@ class Invalidations:
             os.set_blocking(clone.fileno(), False)
             descriptors = (theirs.fileno(), clone.fileno())
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", invalidator.__file__, *map(str, descriptors)],
+                [sys.executable, "-I", "-S", invalidator.__file__, *map(str, descriptors), top.absolute()],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 cwd="/",
@@ -61,6 +62,7 @@ class Invalidations:
                 start_new_session=True,  # It has to survive a SIGKILL for our process group.
             )
         self._socket = ours
+        self._is_busy, self._sent = True, 1  # Looking at the top counts as the first packet.
         self._loop.add_reader(ours.fileno(), self._receive, ours, on_failure)
 
     def close(self) -> None:
@@ -82,7 +84,8 @@ class Invalidations:
 
     def drop_stat(self, node: int) -> None:
         """See `KernelCache`."""
-        self._notify(wire.encode_node_invalidation(node, with_content=False))
+        send = self._notify if self._done else self._queue  # Nothing may overtake the look at the top.
+        send(wire.encode_node_invalidation(node, with_content=False))
 
     def extend(self, node: int, size: int) -> None:
         """See `KernelCache`."""

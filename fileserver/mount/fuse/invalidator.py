@@ -7,8 +7,8 @@ never fail, and neither the mount's process nor their callers could ever end.
 This process has a descriptor of its own. When the mount's process ends, the kernel fails the requests that it had read,
 and this process fails the others until its last invalidation has returned.
 
-Arguments: the descriptors of a socket and of the device. A packet on the socket has several notifications, and is
-answered with one byte.
+Arguments: the descriptors of a socket and of the device, and the mount point. A packet on the socket has several
+notifications, and is answered with one byte.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def main() -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # A service manager signals all processes at once.
         signal.signal(number, signal.SIG_IGN)
     mount, device = socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2])
-    writer = threading.Thread(target=_write_notifications, args=(mount, device))
+    writer = threading.Thread(target=_write_notifications, args=(mount, device, sys.argv[3]))
     writer.start()
     hangup = select.poll()
     hangup.register(mount, select.POLLHUP)
@@ -46,8 +46,13 @@ def main() -> None:
             writer.join(0.005)
 
 
-def _write_notifications(mount: socket.socket, device: int) -> None:
+def _write_notifications(mount: socket.socket, device: int, top: str) -> None:
+    # The top has the mode 0 until the kernel accepts an answer about it, and the kernel ignores an answer that an
+    # invalidation has overtaken. A program would then get EACCES.
+    with suppress(OSError):
+        os.stat(top)
     with suppress(ConnectionError):
+        mount.send(b".")
         while packet := mount.recv(PACKET_BYTES_MAX):
             start = 0
             while start < len(packet):

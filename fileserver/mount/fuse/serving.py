@@ -83,6 +83,7 @@ class Mount:
             first_steps.push_async_callback(self._drain, dispatcher, operations)
             first_steps.push_async_callback(self._unmount, point)
             self._connect(device, dispatcher)
+            await self._kernel.settle()
             on_mounted(self._files.was_empty)
             await self._ending.wait()
         if self._failure is not None:  # This comes first, because systemd restarts a mount only after a failure.
@@ -117,7 +118,7 @@ class Mount:
         on_failure = partial(self.end, "the mount's second process was killed: mount again")
         can_expire = bool(features & Feature.HAS_EXPIRE_ONLY)
         try:
-            self._kernel.start(device.fileno(), can_expire=can_expire, on_failure=on_failure)
+            self._kernel.start(device.fileno(), self._directory, can_expire=can_expire, on_failure=on_failure)
         except OSError as error:
             raise MountError(f"can't start the mount's second process: {error.strerror}") from None
 

@@ -130,3 +130,16 @@ def test_the_unit_serves_a_container_across_a_crash(servers: list[str], client: 
         assert done.stdout.splitlines() == expected, done.stderr
         assert manager.recv(100) == b"READY=1"
     assert client.read("shop/app/file").content == b"before\nafter\n"
+
+
+def test_the_kernel_knows_the_mode_of_the_top_from_the_start(servers: list[str]) -> None:
+    """Otherwise the first call gets EACCES if another machine changes the folder at that moment."""
+    script = """
+        mkdir /mnt/here
+        mkfifo /mnt/lines
+        $FS mount top/ /mnt/here >/mnt/lines &
+        read -r _ </mnt/lines
+        stat --cached=always --format=%a /mnt/here
+    """
+    done = run(script, QUINTET_SERVERS=servers[0])
+    assert done.stdout == "755\n", done.stderr
