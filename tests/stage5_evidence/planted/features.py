@@ -197,7 +197,7 @@ class UpgradeIgnoresOldServers(BuggyServer):
 
     conditions = "faults=kill old-servers=1.0"
     crashes_with = ("ReleaseTooOld",)
-    first_seed = 7
+    first_seed = 14
 
     def supported_version(self, _server_id: int) -> int:
         """Take all servers for new ones."""
