@@ -289,6 +289,7 @@ class FileTable:
         sealed = seal(file.content)
         self.files[name] = (*file._replace(content=sealed),)
         self.rope_bytes += _memory_if_rope(sealed) - _memory_if_rope(file.content)
+        self.set_layout(name, Layout.of(sealed))
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
