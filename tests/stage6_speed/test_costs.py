@@ -28,6 +28,8 @@ from fileserver.model.commands import Write
 from fileserver.server.alone import serve_alone
 from raftnode.eventloop import loop as event_loop
 from raftnode.eventloop.polling import make_poller
+from raftnode.network.codec import decode
+from raftnode.network.proposals import Proposals
 from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 
@@ -67,6 +69,7 @@ class CountingServer(SimulatedServer):
 
     def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
         self.counts["messages"] += 1
+        self.counts["forwarded"] += isinstance(decode(message).message, Proposals)
         return super().send(to, message, urgent=urgent)
 
     def _turn(self) -> None:
@@ -198,7 +201,8 @@ def test_writes_that_keep_coming_share_messages_and_flushes(cluster: CountingSim
     for server in (cluster.leader, cluster.follower):
         cost = cluster.cost_of(cluster.write, server, clients=64, each=20, think_us=1_000)
         assert cost["flushes"] <= 400, "16 writes or more share each flush of the five servers"
-        assert cost["messages"] <= 1_280, "fewer than there are writes"
+        assert cost["forwarded"] < 1_280, "a follower forwards the writes of a turn together"
+        assert cost["messages"] - cost["forwarded"] <= 200, "six writes or more share each of Raft's messages"
 
 
 def test_clients_that_return_at_once_stay_in_one_round(cluster: CountingSimulation) -> None:
