@@ -239,7 +239,8 @@ class ResumeLease:
     """Replace the lease `former` by a new one, which takes over its claims. The result is the store's version.
 
     If `former` has expired, claims are left out if others have locked their ranges or changed their files since the
-    author's last contact. That is the last use of `former`, or `version` if that is later.
+    author's last contact. That is the last use of `former`, or `version` if that is later. Claims for which the author
+    no longer has the permission are left out too.
     """
 
     name: Name

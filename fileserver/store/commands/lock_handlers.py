@@ -9,6 +9,7 @@ from fileserver.model.commands import CheckIdentity, CheckLease, Command, Resume
 from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, Invalid, Reason
 from fileserver.model.file_locks import LEASE_SECONDS_MAX, SPANS_MAX, Claim, Coverage, Mode, Span, is_lease, parse_spans
 from fileserver.model.files import Name, deadline_after
+from fileserver.model.users import Rights
 from fileserver.model.versions import VERSION_4
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
@@ -25,8 +26,9 @@ def set_lease(command: SetLease, changes: Changes) -> int:
     _check_terms(command, changes)
     locks, is_renewal = state.locks, command.seconds and not command.is_new
     _remove_dead(state)
-    is_dead = lease in locks.leases and locks.leases[lease].deadline_us <= state.clock_us
-    if is_dead and not (is_renewal and _can_resume(state)):
+    old = locks.leases.get(lease)
+    # A lease that can still be resumed ends only at its user's request. Readers of its files know its word.
+    if old and old.deadline_us <= state.clock_us and not (old.version and (is_renewal or old.user != user)):
         locks.remove_lease(lease)
     if lease in locks.leases or is_renewal:
         _require_lease(state, lease, user)
@@ -55,7 +57,7 @@ def resume_lease(command: ResumeLease, changes: Changes) -> int:
     _put_lease(state, command, changes.user)
     contact = max(former.version, command.version)
     for identity, held in claims.items():
-        if former.deadline_us > state.clock_us or _is_unchanged(state, identity, held, contact):
+        if former.deadline_us > state.clock_us or _can_regain(state, identity, held, contact, changes.rights):
             locks.put_claim(identity, command.lease, held)
     return state.version
 
@@ -132,10 +134,16 @@ def _put_lease(state: State, command: SetLease | ResumeLease, user: Name) -> Non
     state.locks.put_lease(command.lease, Lease(user, deadline_us, state.version if _can_resume(state) else 0))
 
 
-def _is_unchanged(state: State, identity: int, held: Held, version: int) -> bool:
+def _can_regain(state: State, identity: int, held: Held, version: int, rights: Rights) -> bool:
+    """Return whether the file of an expired claim is unchanged since a version, and may still be locked."""
     name = state.table.name_of(identity, held.name)
     file = None if name is None else state.table.get(name)
-    return held.is_orphan if file is None else file.version <= version
+    is_unchanged = held.is_orphan if file is None else file.version <= version
+    return is_unchanged and _may_lock(name or held.name, held.spans, rights)
+
+
+def _may_lock(name: Name, spans: tuple[Span, ...], rights: Rights) -> bool:
+    return name.startswith(rights.read if all(span.mode is Mode.SHARED for span in spans) else rights.write)
 
 
 def _require_room(state: State, user: Name, *, leases: int = 0, spans: int = 0) -> None:
@@ -153,8 +161,8 @@ def _require_lease(state: State, lease: bytes, user: Name) -> None:
 def _permitted(command: SetLocks, spans: tuple[Span, ...], state: State, changes: Changes) -> Held:
     """Return the claim that a command asks for, if its author may lock the file like that."""
     present = state.table.name_of(command.identity, command.name)
-    name, is_shared = present or command.name, all(span.mode is Mode.SHARED for span in spans)
-    if not name.startswith(changes.rights.read if is_shared else changes.rights.write):
+    name = present or command.name
+    if not _may_lock(name, spans, changes.rights):
         raise Refused(DENIED)
     return Held(name, spans, is_orphan=present is None)
 
@@ -178,4 +186,6 @@ def _require_free(command: SetLocks, new: Held, state: State, changes: Changes) 
     if obstacles:
         raise Refused(LOCKED)
     for lease in rivals:
-        locks.put_claim(identity, lease, None)
+        # An orphan's name may be false, so it proves no permission for the file.
+        if not new.is_orphan or _may_lock(locks.claims[identity][lease].name, new.spans, changes.rights):
+            locks.put_claim(identity, lease, None)

@@ -189,6 +189,27 @@ def test_only_its_user_resumes_a_lease_and_only_as_a_new_one(guarded: Store) -> 
         assert run_by(guarded, b"anna", bad) == [Invalid(Reason.BAD_LEASE, (LEASE_SECONDS_MAX,))]
 
 
+@pytest.mark.parametrize(
+    "attempt", [renew(b"anna", 0), begin(b"anna"), lock(b"new", b"x0-1", b"e/false")], ids=["end", "begin", "lock"]
+)
+def test_a_stranger_cannot_take_the_locks_of_an_expired_lease(guarded: Store, attempt: Proposal) -> None:
+    run_by(guarded, b"anna", lock(b"anna", b"x0-1"))
+    guarded.advance(AFTER_ONE_US)
+    run_by(guarded, b"eve", begin(b"new"))
+    run_by(guarded, b"eve", attempt)
+    assert run_by(guarded, b"anna", resume(b"anna")) == [1]
+    assert claims(guarded) == [(b"next", b"x0-1", False)]
+
+
+@pytest.mark.parametrize(("spans", "is_regained"), [(b"x0-1", False), (b"s0-1", True)])
+def test_taking_a_lock_back_needs_the_permission(guarded: Store, spans: bytes, is_regained: bool) -> None:
+    run_by(guarded, b"anna", lock(b"anna", spans))
+    guarded.advance(AFTER_ONE_US)
+    run_by(guarded, b"root", change(b"anna", b"read d/"))
+    assert run_by(guarded, b"anna", resume(b"anna")) == [1]
+    assert claims(guarded) == [(b"next", spans, False)] * is_regained
+
+
 def test_no_lease_survives_the_loss_of_a_majority(store: Store) -> None:
     store.skip_versions()
     assert run(store, renew(b"one"), resume(b"one")) == [LEASE_LOST] * 2

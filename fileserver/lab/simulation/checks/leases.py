@@ -50,7 +50,8 @@ class LeasesModel:
 
     def set_lease(self, command: SetLease, user: bytes, clock_us: int, version: int) -> Error | None:
         """Begin, renew or end a lease. ``version`` is 0 if the cluster can't resume leases yet."""
-        may_be_missing = command.is_new or not command.seconds
+        owner, contact = self.contacts.get(command.lease, (user, 0))
+        may_be_missing = (command.is_new or not command.seconds) and (owner == user or not contact)
         if (command.lease in self.leases or not may_be_missing) and (error := self.refusal(command.lease, user)):
             return error
         self.leases[command.lease] = user, clock_us + command.seconds * 1_000_000
