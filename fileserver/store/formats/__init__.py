@@ -1,4 +1,5 @@
 """Data formats of the store: batches of proposals in the log, snapshots, and the results that snapshots contain.
 
-Only :mod:`fileserver.store.formats.released.legacy` knows what earlier releases wrote.
+Formats that are no longer written are read by :mod:`fileserver.store.formats.released`. Where a chunk has only gained
+fields, its reader has defaults for them.
 """

@@ -33,6 +33,7 @@ from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_o
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
+from fileserver.store.formats.released import history as released
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
@@ -170,10 +171,7 @@ def _replaced_chunk(by_first: dict[int, list[tuple[int, Any, int, bytes]]]) -> b
 
 
 class HistoryRestore:
-    """Loads a history. Its methods can raise TypeError, ValueError and LookupError as well as BadSnapshot.
-
-    Releases before 0.4.0 had large content in slots and among the replaced content. It gets lineages here.
-    """
+    """Loads a history. Its methods can raise TypeError, ValueError and LookupError as well as BadSnapshot."""
 
     def __init__(self, state: State, reader: PieceReader, fields: Sequence[Any]) -> None:
         """Begin with the fields of the ``HISTORY``, after the files have been loaded."""
@@ -222,10 +220,7 @@ class HistoryRestore:
             self._in_lineages += 1
 
     def _read_lineage(self, fields: Sequence[Any]) -> None:
-        if isinstance(fields[-1], bytes):  # Before release 0.4.0, a current lineage ended with its name.
-            self._add_lineage(fields[-1], fields[:-1])
-        else:
-            self._add_lineage(None, fields)
+        self._add_lineage(*released.name_and_numbers(fields))
 
     def _read_current_lineages(self, fields: Sequence[Any]) -> None:
         names, *columns = fields
@@ -267,15 +262,13 @@ class HistoryRestore:
         require_numbers(kind, start, end, deadline_us, clock_us)
         if type(name) is not bytes or type(client) is not bytes:
             raise BadSnapshot("a name in the history is not a byte string")
-        lineages = self._history.lineages
-        lineage = field if type(field) is int and 0 < field <= lineages.last_number else 0
+        lineage = field if type(field) is int and 0 < field <= self._history.lineages.last_number else 0
         content: Content | None = None if lineage else field
         if field in (SHARED, IN_PIECES):
             content = self._file(name).content if field == SHARED else self._take_pieces()
         _check_content(content, end - start)
         if isinstance(content, tuple):
-            owner = name if field == SHARED and name not in lineages.current else None
-            lineage = lineages.add(Lineage(content, end, end, self._history.next_version, owner))
+            lineage = released.adopt_written(self._history, name, content, end, is_shared=field == SHARED)
             content = None
         return OneChange(name, int(EventKind(kind)), clock_us, client, deadline_us, start, end, content, lineage)
 
@@ -295,16 +288,14 @@ class HistoryRestore:
                 self._last_change = change
 
     def _replaced_content(self, change: int, version: int, field: Any) -> bytes:
-        history, lineages = self._history, self._history.lineages
+        history = self._history
         content = history.content(version) if field is None else self._take_pieces() if field == IN_PIECES else field
         if not isinstance(content, bytes | tuple):
             raise BadSnapshot("replaced content is damaged")
-        self._replaced_bytes += (size := size_of(content))
+        self._replaced_bytes += size_of(content)
         if isinstance(content, bytes):
             return content
-        number = history.lineage_of(version) or lineages.add(Lineage(content, size, size, change, None))
-        lineages.replace(number, lineages.by_number[number]._replace(last_version=change))
-        history.replaced.in_lineages[change] = number, size
+        released.adopt_replaced(history, change, version, content)
         return b""
 
     def _read_purged(self, fields: Sequence[Any]) -> None:
