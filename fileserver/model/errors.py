@@ -14,7 +14,10 @@ from fileserver.model.values import value
 
 @unique
 class Reason(Enum):
-    """Why a request failed. Each value is a template for the error's details."""
+    """Why a request failed. Each value is a template for the error's details.
+
+    Never reword a released value: clients recognise the reason by its text. See "Releases" in CONTRIBUTING.md.
+    """
 
     OTHER = "{}"
     """Explained by a parser or by the Raft node."""
