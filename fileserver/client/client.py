@@ -393,14 +393,15 @@ class Client:
         return run(revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown))[0]
 
     def purge(self, name: bytes | str, version: int | None = None) -> int:
-        """Remove a file's kept versions and deletions for good, or one of them, and return their number.
+        """Remove a file's earlier versions and deletions for good, or one of them, and return their number.
 
-        Only admins may. Raises NoSuchFileError if ``version`` isn't kept.
+        Only admins may. Without ``version``, the number leaves out those that only the history had. Raises
+        NoSuchFileError if ``version`` is neither kept nor in the history.
         """
         return run(self._core.purge(name, version))
 
     def purge_all(self, prefix: bytes | str) -> int:
-        """Remove the kept versions and deletions of all files with a prefix for good, and return their number."""
+        """Remove the earlier versions of all files with a prefix for good, and return how many a rule had kept."""
         return run(self._core.purge_all(prefix))
 
     def leader(self, name: bytes | str) -> Leader | None:

@@ -341,11 +341,11 @@ class Operations:
             raise NoSuchFileError(f"version {version} of {text} can't be read any more", text) from error
 
     async def purge(self, name: bytes | str, version: int | None = None) -> int:
-        """Remove a file's kept versions and deletions for good, or one of them, and return their number."""
+        """Remove a file's earlier versions and deletions for good, or one of them, and return their number."""
         return await self._purge(Purge(encode_name(name), ANY_VERSION if version is None else check_version(version)))
 
     async def purge_all(self, prefix: bytes | str) -> int:
-        """Remove the kept versions and deletions of all files with a prefix for good, and return their number."""
+        """Remove the earlier versions of all files with a prefix for good, and return how many a rule had kept."""
         return await self._purge(Purge(encode_name(prefix), is_prefix=True))
 
     async def leader(self, name: bytes | str) -> Leader | None:
