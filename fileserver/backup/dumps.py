@@ -8,7 +8,7 @@ from typing import Final
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.client import Client, NotAppliedError, ProtocolError
-from fileserver.client.dump import download_newest
+from fileserver.client.errors import BadRequestError, UnsupportedError
 from fileserver.client.local_file import COLLECTED_BYTES_MAX
 from fileserver.client.session import Download, expect, run
 from fileserver.model import queries
@@ -71,7 +71,7 @@ class Dump:
 @contextmanager
 def dump_of(client: Client, query: queries.Dump) -> Iterator[Dump]:
     """Yield a dump, with all options that the server's release has. Reading it can raise Interrupted."""
-    with run(download_newest(client.session, replace(query, with_details=True, skips_lost=True))) as download:
+    with _download(client, replace(query, with_details=True, skips_lost=True)) as download:
         yield Dump(_received(download))
 
 
@@ -108,3 +108,19 @@ def _parsed(archive: ArchiveReader) -> Iterator[Item]:
         except MalformedReplyError as error:
             raise ProtocolError(str(error)) from error
     raise ProtocolError("not a dump: it ends too early")
+
+
+def _download(client: Client, query: queries.Dump) -> Download:
+    """Begin a dump, without the options that the server's release lacks. Every release can be backed up."""
+    try:
+        return run(client.session.download(query))
+    except UnsupportedError:
+        if query.with_kept:
+            return _download(client, replace(query, with_kept=False, with_origins=False))
+        if query.skips_lost:
+            return _download(client, replace(query, skips_lost=False))
+        return run(client.session.download(replace(query, with_details=False)))  # No file has a date or attributes yet.
+    except BadRequestError:
+        if query.with_origins:  # Release 0.4.0 finds one field too many.
+            return _download(client, replace(query, with_origins=False))
+        raise

@@ -8,31 +8,13 @@ from io import BytesIO
 from typing import Final
 
 from fileserver.client.arguments import encode_prefix
-from fileserver.client.errors import BadRequestError, UnsupportedError
 from fileserver.client.results import FileInfo, described
 from fileserver.client.session import Download, Session, expect, run
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
-from fileserver.model.values import replace
 from fileserver.protocol.reply_parser import End
-
-
-async def download_newest(session: Session, query: queries.Dump | queries.ListFiles) -> Download:
-    """Begin a dump or listing, without the options that the server's release lacks."""
-    try:
-        return await session.download(query)
-    except UnsupportedError:
-        if isinstance(query, queries.Dump) and query.with_kept:
-            return await download_newest(session, replace(query, with_kept=False, with_origins=False))
-        if isinstance(query, queries.Dump) and query.skips_lost:
-            return await download_newest(session, replace(query, skips_lost=False))
-        return await session.download(replace(query, with_details=False))  # No file has a date or attributes yet.
-    except BadRequestError:
-        if isinstance(query, queries.Dump) and query.with_origins:  # Release 0.4.0 finds one field too many.
-            return await download_newest(session, replace(query, with_origins=False))
-        raise
 
 
 class _Files:
@@ -51,7 +33,7 @@ class _Files:
     async def _open(self) -> None:
         if self.version or self._download is not None:
             raise RuntimeError("a dump can be opened only once: call dump() again for a new one")
-        self._download = await download_newest(self._session, queries.Dump(self._prefix, with_details=True))
+        self._download = await self._session.download(queries.Dump(self._prefix, with_details=True))
         self.version = expect(DumpHead, self._download.item).version
 
     def _close(self) -> None:

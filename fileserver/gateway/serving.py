@@ -47,8 +47,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
     for port, descriptor in zip(ports, descriptors, strict=False):
         listeners[port].append(socket.socket(fileno=descriptor))
-    # A server of an earlier release, whose files were upgraded while it ran, has no rules and sends no such number.
-    rule_generation = SharedNumber(*descriptors[len(ports) :])
+    rule_generation = SharedNumber(descriptors[len(ports)])
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
     probes = Probes(reader, writer, partial(text_of, metrics))

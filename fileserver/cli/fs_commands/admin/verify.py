@@ -115,8 +115,8 @@ def _digests(context: click.Context, servers: Servers, name: str) -> tuple[dict[
                 continue
             if checkpoint["digest"] is not None:
                 digests[server] = checkpoint["digest"]
-            unreadable[server] = checkpoint.get("unreadable")  # Release 0.2.0 has neither this nor the next key.
-            if (hashed := (checkpoint["files"], checkpoint.get("large_bytes", 0))) > progress[server]:
+            unreadable[server] = checkpoint["unreadable"]
+            if (hashed := (checkpoint["files"], checkpoint["large_bytes"])) > progress[server]:
                 progress[server] = hashed
                 deadlines[server] = time.monotonic() + timeout_seconds
         time.sleep(POLL_SECONDS)

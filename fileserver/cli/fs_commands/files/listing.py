@@ -23,9 +23,7 @@ from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
 from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import short_size
-from fileserver.client import Client, DeniedError, FileInfo, GoneError, NoSuchFileError, UnsupportedError
-from fileserver.client.arguments import encode_name
-from fileserver.client.dump import download_newest
+from fileserver.client import Client, DeniedError, FileInfo, GoneError, NoSuchFileError
 from fileserver.client.past import check_known, is_folder_name, list_known, locate
 from fileserver.client.results import described
 from fileserver.client.session import Download, expect, run
@@ -200,7 +198,7 @@ def list_files(context: click.Context, prefix: str, as_json: bool) -> None:
     """
     with connected(context) as client:
         found = find_name(client, prefix) if prefix else b""
-        with run(download_newest(client.session, ListFiles(found, with_details=as_json))) as download:
+        with run(client.session.download(ListFiles(found, with_details=as_json))) as download:
             (_list_as_json if as_json else _list_as_text)(pages_of(download))
 
 
@@ -237,7 +235,7 @@ def _list_as_json(pages: Iterator[FilePage]) -> None:
 def info(context: click.Context, name: str, as_json: bool) -> None:
     """Describe a file, with its date and attributes."""
     with connected(context) as client:
-        file = describe(client, find_name(client, name))
+        file = client.info(find_name(client, name))
     if as_json:
         print_json(**fields_of(file))
         return
@@ -265,16 +263,7 @@ def stat(context: click.Context, name: str, as_json: bool) -> None:
     """
     with connected(context) as client:
         if as_json:
-            print_json(**fields_of(describe(client, find_name(client, name))))
+            print_json(**fields_of(client.info(find_name(client, name))))
         else:
             file = client.stat(find_name(client, name))
             print(file.version, file.size_bytes, file.expires_in_seconds)
-
-
-def describe(client: Client, name: bytes) -> FileInfo:
-    """Return what is known about a file. A server of release 0.2.0 knows no date and no attributes."""
-    try:
-        return client.info(name)
-    except UnsupportedError:
-        file = client.stat(name)
-        return FileInfo(encode_name(name), file.version, file.size_bytes, file.expires_in_seconds, None, {})

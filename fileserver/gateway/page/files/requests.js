@@ -10,7 +10,7 @@ const COMPARED_BYTES = 8 << 20;
  * @property {boolean} isFolder
  * @property {number} version
  * @property {number} size in bytes
- * @property {number|null} modifiedMs null until every server has been upgraded
+ * @property {number|null} modifiedMs null if it isn't known
  * @property {number|null} expiresAtMs null if never
  */
 

@@ -52,7 +52,6 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf }) {
     const seconds = now.expiresAtMs ? Math.max(0, (now.expiresAtMs - Date.now()) / 1000) : null;
     setText(cells.expiry, seconds === null ? "" : remaining(Math.ceil(seconds)));
     cells.expiry.classList.toggle("soon", seconds !== null && seconds < 60);
-    // Files have no dates until every server has been upgraded.
     setText(cells.changed, now.modifiedMs === null ? "" : date(now.modifiedMs));
     const client = changeOf(now.version)?.client;
     cells.changed.title =
