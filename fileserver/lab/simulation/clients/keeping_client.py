@@ -188,7 +188,7 @@ def _is_known_part(model: FilesModel, prefix: bytes, at: int, reply: Reply, mome
     """Return whether a list has only files as they were, and all of those that have to be known."""
     if at > moment.version or reply.word != b"DIR":
         return reply.word != b"ERR_GONE" and _is_refusal(prefix, at, reply, moment, is_prefix=True)
-    files = {(name, file.version) for name, file in model.files_at(prefix, at).items()}
+    files = {(name, file.version) for name, file in model.files_at(prefix, at, moment.kept).items()}
     shown = {(each["name"].encode(), each["version"]) for each in map(json.loads, reply.content.splitlines())}
     return shown <= files and all(moment.oldest(name, at, is_prefix=False) for name, _ in files - shown)
 
