@@ -17,6 +17,7 @@ from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedCo
 from rich.table import Table
 
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program
+from tests.stage5_evidence.fuzzing.costs import program as costs
 from tests.stage5_evidence.fuzzing.judging import replay
 from tests.stage5_evidence.fuzzing.server import long_run
 from tests.stage5_evidence.fuzzing.server.rounds import TARGET as SERVER
@@ -63,7 +64,7 @@ class Row:
 
 
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)
-@click.argument("name", metavar="TARGET", type=click.Choice([*TARGETS, ALL, SERVER]))
+@click.argument("name", metavar="TARGET", type=click.Choice([*TARGETS, ALL, SERVER, costs.TARGET]))
 @click.option(
     "--inputs",
     "inputs_count",
@@ -89,6 +90,7 @@ class Row:
 @click.option(
     "--replay", "replayed", type=click.Path(path_type=Path, exists=True, dir_okay=False), help="Run this input."
 )
+@click.option("--recipe", help="Check this recipe, which the target costs has printed.")
 def main(
     name: str,
     inputs_count: int | None,
@@ -98,6 +100,7 @@ def main(
     engine: str | None,
     directory: Path,
     replayed: Path | None,
+    recipe: str | None,
 ) -> None:
     """Fuzz TARGET, a part of the file server that reads bytes, with inputs that are almost valid.
 
@@ -109,7 +112,17 @@ def main(
     three client ports, 15,000 by default. Findings are a crash, an error in the log, status 500, growing memory,
     another state after a restart, or a request that holds up the loop for more than 100 ms of CPU time. --jobs and
     --engine don't apply to it.
+
+    The target costs, which isn't part of all either, searches for requests and background jobs that take too much work
+    or memory. Each input is a state, and --minutes is processor time, 5 by default. It prints a recipe for each
+    finding. --jobs, --engine and --dir don't apply to it.
     """
+    if name == costs.TARGET:
+        if replayed is not None:
+            raise click.UsageError("the target costs saves no files; use --recipe instead of --replay")
+        sys.exit(costs.run(seed, inputs_count, minutes) if recipe is None else costs.replay(recipe))
+    if recipe is not None:
+        raise click.UsageError("--recipe is only for the target costs; use --replay")
     if replayed is not None:
         sys.exit(_replay(name, replayed))
     if name == SERVER:

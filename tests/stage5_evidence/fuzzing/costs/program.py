@@ -1,0 +1,48 @@
+"""``bin/fuzz costs``: run the search or one recipe, and print the findings."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+import click
+
+from tests.stage5_evidence.fuzzing.costs.checks import check_all, longest_turn_ms
+from tests.stage5_evidence.fuzzing.costs.meter import TooCostly
+from tests.stage5_evidence.fuzzing.costs.recipes import Recipe
+from tests.stage5_evidence.fuzzing.costs.search import Search
+
+TARGET: Final = "costs"
+_MINUTES_DEFAULT: Final = 5
+
+
+def run(seed: int, states_count: int | None, minutes: float | None) -> int:
+    """Search until either limit is reached, and return the exit status."""
+    search, findings_count, started = Search(seed), 0, time.process_time()
+    end = started + 60 * (minutes or _MINUTES_DEFAULT)
+    for finding in search.run(lambda: search.states_count == states_count or time.process_time() > end):
+        findings_count += 1
+        click.echo(finding)
+    for line in search.unfinished:
+        click.echo(f"unfinished: {line}")
+    click.echo(
+        f"{search.states_count} states in {time.process_time() - started:.0f} s of processor time:"
+        f" {findings_count or 'no'} findings, {len(search.unfinished)} unfinished"
+    )
+    return 1 if findings_count else 0
+
+
+def replay(text: str) -> int:
+    """Check one recipe, and return the exit status."""
+    try:
+        recipe = Recipe.parse(text)
+    except ValueError as error:
+        raise click.UsageError(f"--recipe: {error}") from error
+    try:
+        click.echo(f"the longest turn takes {longest_turn_ms(recipe):.0f} ms of processor time")
+        findings = check_all(recipe)
+    except TooCostly as error:
+        click.echo(f"unfinished: the recipe takes {error}; try a smaller N")
+        return 1
+    click.echo("\n".join(map(str, findings)) or "nothing wrong")
+    return 1 if findings else 0

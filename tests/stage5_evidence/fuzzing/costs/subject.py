@@ -1,0 +1,153 @@
+"""A standalone server without sockets: the real parser, service, store and background jobs, on a simulated clock."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator
+from functools import partial
+from random import Random
+from types import coroutine
+from typing import Final
+
+from fileserver.server.alone import AloneBackend
+from fileserver.server.frontends.line import LineConversation
+from fileserver.server.resources import compactor, pruner
+from fileserver.server.resources.cluster_date import ClusterDate
+from fileserver.server.service.scheduler import Account
+from fileserver.server.service.service import Service
+from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
+from tests.stage5_evidence.fuzzing.costs.recipes import encode
+
+_DATE_US: Final = 1_800_000_000_000_000
+_FILE_BYTES_MAX: Final = 1 << 30
+_HISTORY_BYTES: Final = 1 << 16
+"""Small, so that the history's own limit doesn't look like growth."""
+_RECEIVED_AT_ONCE: Final = 1 << 16
+
+
+@coroutine
+def _sleep(pause_us: int) -> Generator[int, None, None]:
+    yield pause_us
+
+
+class _Signal:
+    is_set = False
+
+    def set(self) -> None:
+        self.is_set = True
+
+    async def wait(self) -> None:
+        while not self.is_set:
+            await _sleep(1000)
+
+
+class Subject:
+    """A server with one client."""
+
+    def __init__(self, size: int, steps: Iterable[str]) -> None:
+        """Build a state. Compaction gets some time after each repetition."""
+        self.store: Final = Store(History(_HISTORY_BYTES))
+        self.take_turn: Callable[[Callable[[], object]], object] = lambda turn: turn()
+        """Replace this to measure the turns."""
+        self.sent_bytes = self.answer_bytes = self.charged = 0
+        """These and `is_refused` describe the last step. Both the scheduler and the store charge."""
+        self.is_refused = False
+        self._size, self._random = size, Random(0)
+        self._now_us, self._is_woken = 1, False
+        self._backend = backend = AloneBackend(self._now, self._wake, self.store, _FILE_BYTES_MAX)
+        date = ClusterDate(self.store, lambda: _DATE_US + self._now_us, self._now, backend.clock_us)
+        backend._date = date  # noqa: SLF001 - the machine's date would make runs differ
+        self._service = service = Service(backend, self._now, self._wake)
+        service.scheduler.end_turn = partial(self._note_charge, service.scheduler.end_turn)
+        self._client = LineConversation(service, self._wake, "", _FILE_BYTES_MAX)
+        jobs = backend.pruner(_sleep).run(), compactor.Compactor(service, _Signal, _sleep, lambda: True).run()
+        self._due_us = {job: job.send(None) for job in jobs}
+        for step in steps:
+            self.run(step)
+            if step.startswith("N"):
+                self._idle(compactor.LOOK_US + compactor.BUSY_LOOK_US)
+
+    def run(self, step: str) -> None:
+        """Run a step of a recipe."""
+        self.sent_bytes = self.answer_bytes = self.charged = 0
+        self.is_refused = False
+        if step == "idle":
+            self._idle(pruner.LOOK_US + pruner.PAUSE_US)
+        elif step == "snapshot":
+            self.answer_bytes = sum(map(len, self._snapshot()))
+        elif step == "install":
+            self.install(self._snapshot())
+        else:
+            self._send(b"".join(encode(step, self._size, self.store.version, self._random)))
+
+    def install(self, chunks: Iterable[bytes]) -> None:
+        """Replace the state by a snapshot, as a follower does."""
+        restore = self.store.begin_restore()
+        for chunk in chunks:
+            self.take_turn(partial(restore.feed, chunk))
+        self.take_turn(restore.finish)
+
+    def reconnect(self) -> None:
+        """End what a request has begun on the connection, such as a watch, but remain the same user."""
+        old, self._client = self._client, LineConversation(self._service, self._wake, "", _FILE_BYTES_MAX)
+        self._client.author = old.author
+        old.lose()
+
+    def _snapshot(self) -> Iterator[bytes]:
+        made = []
+        self.take_turn(lambda: made.append(self.store.snapshot()))
+        chunks = made.pop()
+        while True:
+            self.take_turn(lambda: made.append(next(chunks, None)))
+            if made[-1] is None:
+                return
+            yield made.pop()
+
+    def _send(self, data: bytes) -> None:
+        self.sent_bytes = len(data)
+        for start in range(0, len(data), _RECEIVED_AT_ONCE):
+            self.take_turn(partial(self._receive, data[start : start + _RECEIVED_AT_ONCE]))
+            self._settle()
+
+    def _receive(self, data: bytes) -> None:
+        self._service.begin_pass()
+        self._client.receive(data)
+        self._service.end_pass()
+
+    def _settle(self) -> None:
+        while True:
+            self._is_woken, self.store.batch_steps = False, 0
+            self.take_turn(self._backend.turn)
+            self.charged += self.store.batch_steps
+            self.take_turn(self._service.turn)
+            while buffers := self._client.output.next_buffers():
+                self.is_refused |= any(b"ERR_" in bytes(each[:200]) for each in buffers)
+                size = sum(map(len, buffers))
+                self.answer_bytes += size
+                self.take_turn(partial(self._client.output.sent, size))
+            if not self._is_woken:
+                if (deadline_us := self._service.scheduler.deadline_us()) is None:
+                    return
+                self._now_us = max(self._now_us, deadline_us)
+
+    def _idle(self, duration_us: int) -> None:
+        end_us = self._now_us + duration_us
+        while (due_us := min(self._due_us.values())) <= end_us:
+            self._now_us = max(self._now_us, due_us)
+            self.take_turn(self._continue_job)
+            self._settle()
+        self.take_turn(self._service.tick)
+
+    def _continue_job(self) -> None:
+        job = min(self._due_us, key=self._due_us.__getitem__)
+        self._due_us[job] = self._now_us + max(job.send(None), 1000)
+
+    def _note_charge(self, end_turn: Callable[[Account], object], account: Account) -> object:
+        self.charged += account.cost
+        return end_turn(account)
+
+    def _now(self) -> int:
+        return self._now_us
+
+    def _wake(self) -> None:
+        self._is_woken = True

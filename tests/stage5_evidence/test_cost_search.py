@@ -1,0 +1,72 @@
+"""The search for costs notices loops that nobody has told it about, and its recipes reproduce them."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from fileserver.protocol.grammar import RULES
+from fileserver.server.service.reader import Reader
+from fileserver.store.commands.changes import Changes
+from fileserver.store.queries.due import Due
+from fileserver.store.store import Store
+from tests.stage5_evidence.fuzzing.cli import main
+from tests.stage5_evidence.fuzzing.costs import checks, meter
+from tests.stage5_evidence.fuzzing.costs.recipes import Recipe
+from tests.stage5_evidence.fuzzing.costs.search import Search
+from tests.stage5_evidence.fuzzing.costs.vocabulary import SETUPS
+
+
+def stalls() -> list[checks.Finding]:
+    search = Search(1, [RULES[word] for word in (b"copy", b"touch", b"read")], SETUPS[1:2])
+    return [each for each in search.run(lambda: search.states_count == 2) if each.kind == "stall"]
+
+
+def planted_loop(store: Store) -> None:
+    for _name in store.table.files:
+        for _ in range(100):
+            pass
+
+
+def test_without_a_planted_loop_nothing_stalls() -> None:
+    assert not stalls()
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "step"), [(Changes, "update", "touch"), (Reader, "read", "read"), (Due, "commands", "idle")]
+)
+def test_a_planted_loop_is_found(monkeypatch: pytest.MonkeyPatch, owner: type, method: str, step: str) -> None:
+    original, upgrade, latest = getattr(owner, method), Store.upgrade, {}
+
+    def note_store(store: Store, version: int) -> None:
+        latest["store"] = store
+        upgrade(store, version)
+
+    def with_loop(*arguments: object) -> object:
+        planted_loop(latest["store"])
+        return original(*arguments)
+
+    monkeypatch.setattr(Store, "upgrade", note_store)
+    monkeypatch.setattr(owner, method, with_loop)
+    (finding,) = stalls()
+    assert step in finding.recipe.steps[-1]
+    assert "planted_loop" in finding.text
+    recipe = Recipe.parse(str(finding.recipe))
+    assert checks.check_turns(recipe, checks.work_of(recipe)) == [finding]
+
+
+@pytest.mark.parametrize(
+    ("recipe", "status", "text"),
+    [("N=40; N* write d/{n} <1>; stat d/1", 0, "nothing wrong"), ("list", 2, "such as"), ("N=1; tag <x>", 2, "<x>")],
+)
+def test_a_recipe_runs_from_the_command_line(recipe: str, status: int, text: str) -> None:
+    result = CliRunner().invoke(main, ["costs", "--recipe", recipe])
+    assert result.exit_code == status
+    assert text in result.output
+
+
+@pytest.mark.parametrize(("limit", "unit"), [("EXPERIMENT_SECONDS", " s"), ("EXPERIMENT_BYTES", " MiB")])
+def test_an_experiment_ends_at_its_limit(monkeypatch: pytest.MonkeyPatch, limit: str, unit: str) -> None:
+    monkeypatch.setattr(meter, limit, -(1 << 30))
+    with pytest.raises(meter.TooCostly, match=unit):
+        checks.work_of(Recipe.parse("N=50000; N* write d/{n} <1>; list"))
