@@ -1,7 +1,8 @@
 """Brings back an earlier version of one file, for the clients, ``bin/fs``, the HTTP API and the page.
 
 The command `Revert` finds current and kept versions. Its result can't depend on the history, which each server limits
-by itself. So a version that only the history has is read, and written again with its attributes.
+by itself. So a version that only the history has is read, and written again with its attributes. If that version had no
+owner or mode, the file keeps its present ones.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from fileserver.client.session import Download, Upload, expect, files_in
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.commands import Cas, Check, Command, Proposal, Revert
 from fileserver.model.files import VERSION_MAX, File, Name, after_edit
+from fileserver.model.metadata import after_overwrite
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import Info, ListFiles, Query, ReadRange
 
@@ -49,7 +51,9 @@ async def revert_version(session: Streamer, name: Name, version: int, if_version
         old = expect(Excerpt, download.item)
         # Release 0.4.0 recorded neither date nor attributes. The present ones at least leave a private file private.
         attributes = old.file.attributes or (() if old.file.modified_us else after_edit(current.attributes))
-        write = Cas(name, old.content, required, current.exptime(0), attributes)
+        write = Cas(
+            name, old.content, required, current.exptime(0), after_overwrite(name, current.attributes, attributes)
+        )
         if not download.streamed_bytes:
             return expect(int, await session.call(Proposal((write,))))
         with await session.upload((write,), old.file.size) as upload:

@@ -225,3 +225,11 @@ def test_a_private_file_comes_back_private_without_a_rule(fs, client, loss, size
         assert (listed.attributes, listed.modified, listed.is_kept) == (private, modified, False)
         revert("key", version)
         assert (client.info("key").attributes, client.read("key").content) == (private, bytes(size))
+
+
+def test_revert_to_a_version_without_a_mode_leaves_a_private_file_private(fs, client):
+    version = client.write("key", "old", attributes={"content-type": "text/plain"})
+    client.write("key", "new", attributes={"mode": "33152", "uid": "7", "mtime": "1"}, expires_in_seconds=1000)
+    assert fs("revert", "key", "--version", str(version)).returncode == 0
+    assert client.info("key").attributes == {"content-type": "text/plain", "mode": "33152", "uid": "7"}
+    assert 900 < client.info("key").expires_in_seconds <= 1000
