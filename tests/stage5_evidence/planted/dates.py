@@ -56,4 +56,4 @@ class OwnClockNeverOutvoted(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Count each server as the only voter."""
         original = ClusterDate.update
-        return patch.object(ClusterDate, "update", lambda date, *_: original(date))
+        return patch.object(ClusterDate, "update", lambda date, *_, **__: original(date))
