@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from fileserver.model.commands import Aborted, AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
 from fileserver.model.contents import PIECE_BYTES, as_content, join_all, pieces_of
 from fileserver.model.errors import NO_UPLOAD, NOT_FOUND, OVER_QUOTA, TOO_LARGE, Invalid, Reason, WrongVersion
+from fileserver.model.files import File
 from fileserver.model.multipart import ABANDONED_SECONDS, PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX
 from fileserver.store.formats.snapshot_chunks import MULTIPART, PART, BadSnapshot
 from fileserver.store.store import Store
@@ -60,14 +61,14 @@ def store() -> Store:
 def test_only_the_completion_takes_a_version(store: Store) -> None:
     assert (store.version, store.files, store.bytes) == (0, 0, 0)
     assert run(store, put(1, b"ONE"), put(3, b"unused"), complete(b"1 2 7"), date_us=8) == [4, 5, 1]
-    assert store.lookup(b"f") == (1, 0, 6, b"ONEtwo", TYPE, 8)
+    assert store.lookup(b"f") == File(1, 0, 6, b"ONEtwo", TYPE, 8)
     assert run(store, complete(b"1"), put(1, b"x"), ABORT) == [NO_UPLOAD] * 3
     assert (store.multipart.entries, store.multipart.content_bytes, store.multipart.digest) == (0, 0, 0)
 
 
 def test_the_completion_can_replace_the_attributes(store: Store) -> None:
     run(store, complete(b"7", attributes=(("a", "b"),)))
-    assert store.lookup(b"f") == (1, 0, 0, b"", (("a", "b"),), 5)
+    assert store.lookup(b"f") == File(1, 0, 0, b"", (("a", "b"),), 5)
 
 
 @pytest.mark.parametrize(
