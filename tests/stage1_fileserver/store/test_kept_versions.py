@@ -25,8 +25,10 @@ from fileserver.model.commands import (
     RemoveDue,
     Revert,
     RevertAll,
+    SetAttributes,
     SetLifecycle,
     SetRule,
+    SetTags,
     SetUser,
     Write,
 )
@@ -123,8 +125,8 @@ def rows_of(store: Store) -> list:
     return [row._replace(content=joined(row.content)) for row in store.kept.index.all_rows()]
 
 
-def imports_of(store: Store) -> list[Proposal]:
-    view, proposals = DumpView(store.kept.index, store.clock_us), []
+def imports_of(store: Store, *, with_origins: bool = False) -> list[Proposal]:
+    view, proposals = DumpView(store.kept.index, store.clock_us, with_origins=with_origins), []
     while files := view.next_slice(7, PIECE_BYTES):
         for dumped, file in files:
             name, details = dumped.split(SEPARATOR)
@@ -627,6 +629,38 @@ def test_an_import_checks_each_version(details):
 def test_a_checkpoint_has_the_kept_versions(store):
     run(store, delete(b"s/a"), propose(Checkpoint(b"c")), propose(Purge(b"s/a")))
     assert [file[:4] for _, file in store.checkpoint.next_slice(9, 99)] == [(2, 0, 0, b""), File(1, 0, 3, b"one")[:4]]
+
+
+def test_a_restore_does_not_charge_renamed_content_twice(store):
+    run(store, rename(b"s/a", b"s/b"))
+    new = from_backup(store, imports_of(store, with_origins=True))
+    assert kept(new, b"s/a")[0] == (1, b"one")
+    assert new.kept.find(b"s/a", 1).charged_bytes == 0
+
+
+def test_the_first_name_is_charged_when_all_later_names_are_purged(store):
+    run(store, rename(b"s/a", b"s/b"), rename(b"s/b", b"s/c"), propose(Purge(b"s/b")))
+    assert store.kept.find(b"s/a", 1).charged_bytes == 0
+    run(store, delete(b"s/c"), propose(Purge(b"s/c")))
+    assert store.kept.find(b"s/a", 1).charged_bytes == 3
+
+
+def test_new_times_keep_no_version_of_a_file_that_is_older_than_its_rule():
+    store = new_store()
+    run(store, write(b"s/a", b"one"), keep())
+    assert run(store, propose(SetAttributes(b"s/a", (("mtime", "5"),)))) == [2]
+    assert kept(store, b"s/a") == []
+    assert find_version(store, b"s/a", LATEST_ID).file.version == 2
+
+
+@pytest.mark.parametrize(("cluster_version", "result"), [(3, 1), (4, DENIED)])
+def test_a_writer_can_tag_a_kept_version_only_before_cluster_version_4(cluster_version, result):
+    store = new_store(cluster_version=cluster_version)
+    run(store, keep(), write(b"s/a", b"one"), write(b"s/a", b"two"))
+    users = (b"root", b"admin \ntoken a b"), (b"anna", b"write s/\ntoken a b")
+    run(store, *(by(Author(b"", BY_SERVER), propose(SetUser(*each, False))) for each in users))
+    anna = Author(b"anna", store.users.by_name[b"anna"].credential)
+    assert run(store, by(anna, propose(SetTags(b"s/a", 1, b"a=b")))) == [result]
 
 
 # Against a plain record of every state

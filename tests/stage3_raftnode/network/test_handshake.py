@@ -27,6 +27,7 @@ from raftnode.network.handshake import (
     supersedes,
 )
 from raftnode.network.links import Address
+from raftnode.versions import ClusterVersion
 from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX, MemoryNetwork
 
 OURS = Hello(cluster="demo", server_id=1, cluster_id=77)
@@ -227,3 +228,10 @@ def test_a_server_gives_way_only_to_an_older_cluster_that_means_it(
     theirs: dict[str, Any], our_id: int, *, expected: bool
 ) -> None:
     assert supersedes(attrs.evolve(OURS, server_id=2, **theirs), attrs.evolve(OURS, cluster_id=our_id)) is expected
+
+
+def test_a_release_that_is_too_old_is_told_which_one_to_go_through() -> None:
+    ours = attrs.evolve(OURS, supported_version=4, oldest_version=ClusterVersion(3, "0.4.0"))
+    theirs = attrs.evolve(OURS, server_id=2, supported_version=2)
+    assert "too old for server 1: go through release 0.4.0" in refusal_reason(theirs, ours, {2})
+    assert not refusal_reason(attrs.evolve(theirs, supported_version=3), ours, {2})

@@ -587,3 +587,12 @@ def test_a_server_that_was_no_member_for_a_while_gets_another_session() -> None:
     (proposed,) = server.take_sent()
     assert proposed.session == server.proposer.submissions.session != earlier
     assert proposed.payload == b"a"
+
+
+def test_nothing_is_due_while_proposals_are_paused() -> None:
+    server = follower()
+    server.submit(b"a")
+    server.propose()
+    assert server.deadline_us() is not None
+    server.proposer.is_paused = True
+    assert server.deadline_us() is None

@@ -1,0 +1,67 @@
+"""Purges that take several steps, and the erasure that follows them."""
+
+from __future__ import annotations
+
+import pytest
+
+from fileserver.model.blobs import Blob, BlobId, Extent
+from fileserver.model.commands import NoteErased, Purge, SetRule
+from fileserver.model.files import VERSION_MAX
+from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState
+from fileserver.store.commands.compaction import WINDOW_BYTES, window_with
+from fileserver.store.content.layout import Layout
+from fileserver.store.queries.listings import readable_versions
+from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import new_store, propose, run, write
+
+WRITES = 1200
+PURGE = propose(Purge(b"a"))
+
+
+@pytest.fixture
+def purging() -> Store:
+    """Return a store that has only begun to drop a file's past from its history."""
+    store = new_store()
+    run(store, *[write(b"a", b"secret")] * WRITES)
+    run(store, PURGE)
+    assert store.purges.pending
+    return store
+
+
+def assert_only_the_current_version_is_left(store: Store) -> None:
+    assert [each.file.version for each in readable_versions(store, b"a", VERSION_MAX) if each] == [WRITES]
+    assert store.is_purged(b"a", 1) or store.history.content(1) is None
+    assert not store.is_purged(b"a", WRITES)
+
+
+def test_versions_are_hidden_during_all_steps_of_a_purge(purging: Store) -> None:
+    assert_only_the_current_version_is_left(purging)
+    while not purging.begin_to_advance(1):
+        assert_only_the_current_version_is_left(purging)
+    assert not purging.purges.pending
+
+
+def test_advancing_the_clock_finishes_a_purge(purging: Store) -> None:
+    purging.advance(1)
+    assert not purging.purges.pending
+    assert_only_the_current_version_is_left(purging)
+
+
+def test_erasure_waits_for_the_last_command_of_a_long_purge() -> None:
+    store = new_store()
+    run(store, propose(SetRule(b"a", int(RuleState.KEEPING))), *[write(b"a", b"x")] * (PURGED_AT_ONCE + 2))
+    assert (run(store, PURGE), store.purges.count) == ([PURGED_AT_ONCE], 0)
+    assert (run(store, PURGE), store.purges.count) == ([1], 1)
+
+
+def test_outdated_and_impossible_reports_of_erasure_are_ignored() -> None:
+    store = new_store()
+    run(store, write(b"a"), PURGE, PURGE)
+    run(store, *(propose(NoteErased(1, purges)) for purges in (2, 1, 3)))
+    assert store.purges.erased == {1: 2}
+
+
+def test_only_windows_that_hide_a_part_of_a_purged_blob_are_rewritten() -> None:
+    whole, cut, unused = (Extent(Blob(BlobId(number, WINDOW_BYTES, 0)), 0, WINDOW_BYTES) for number in (1, 2, 3))
+    layout = Layout.of((whole, b"patch", cut[5:], whole[5:]))
+    assert [window_with(layout, {each.blob.id}) for each in (whole, cut, unused)] == [None, WINDOW_BYTES, None]
