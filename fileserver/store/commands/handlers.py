@@ -131,9 +131,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: 
             state = changes.state_as(Role.ANYONE)
             state.history.trim(state.clock_us, min(command.last_version, state.version))
         case commands.NoteErased():
-            purges = changes.state_as(Role.ANYONE).purges
-            if command.server_id >= 0 and purges.erased.get(command.server_id, 0) < command.purges <= purges.count:
-                purges.erased[command.server_id] = command.purges
+            changes.state_as(Role.ANYONE).purges.note_erased(command.server_id, command.purges)
         case commands.ForgetDeleted():
             changes.state_as(Role.ANYONE).history.forget_deleted(command.first_version, command.last_version)
         case commands.SetRule():

@@ -63,6 +63,11 @@ class Purges:
         self.count += 1
         self.pending.append(purged)
 
+    def note_erased(self, server_id: int, count: int) -> None:
+        """Note how many purges a server has erased, unless the report is outdated or impossible."""
+        if server_id >= 0 and self.erased.get(server_id, 0) < count <= self.count:
+            self.erased[server_id] = count
+
     def covers(self, name: Name, version: int) -> bool:
         """Return whether a version that isn't current is about to be dropped from the history."""
         return any(version in each.searched and each.has_name(name) for each in self.pending)
