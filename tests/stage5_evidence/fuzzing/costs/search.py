@@ -98,13 +98,13 @@ class Search:
             fruitless += 1
             if is_over() or fruitless > _FRUITLESS_MAX + len(self._requests) * len(self._setups):
                 return
+            suspects = []
             try:
                 if not self._keep_if_new(state):
                     continue
-                suspects = [*self._suspects(state)]
+                suspects.extend(self._suspects(state))  # Keeps those from before an experiment that is cut off.
             except TooCostly as error:
                 self.unfinished.append(f"{error}: {Recipe(SMALL, state)}")
-                continue
             if suspects:
                 self._best.append(state)
             for cause, enlarge, recipe in suspects:
@@ -142,6 +142,7 @@ class Search:
             return False
         tiny.run("snapshot")
         subject = Subject(SMALL, state)
+        sent_bytes = subject.sent_bytes
         subject.run("snapshot")
         if subject.answer_bytes < tiny.answer_bytes + SMALL:
             return False
@@ -154,6 +155,8 @@ class Search:
         features = {(state[:-1], coarse if is_special else outline)}
         if " & " not in state[-1]:  # A command may fill a table that shapes don't know, or keep versions its own way.
             features.add((state[-1].split()[1], shape.versions >= SMALL, outline[-1]))
+        if outline[-1] and subject.answer_bytes > 4 * sent_bytes:
+            features.add((state[:-1], "holds more than was sent"))
         if features <= self._shapes:
             return False
         self._shapes |= features
@@ -199,6 +202,11 @@ class Search:
 
     def _suspects(self, state: Steps) -> Iterator[tuple[Hashable, Callable[[Recipe], Iterable[Finding]], Recipe]]:
         usual, shape = self._probes(_setup_of(state)), self._kept[state]
+        recipe = Recipe(SMALL, (*state, "install"))
+        cause = state[-1].split()[1], shape.versions >= SMALL // 2
+        hints = checks.check_snapshot(recipe, checks.weights_of(recipe), _SUSPECT_BYTES)
+        if hints and self._is_record((cause, *(hint.kind for hint in hints)), 1):
+            yield cause, _enlarge_snapshot, recipe
         for probe, (work, unsent_bytes) in self._sample(state, usual).items():
             recipe, bare = Recipe(SMALL, (*state, probe)), usual[probe].work
             kind = probe if probe in JOBS else rule_of(probe).kind
@@ -216,11 +224,6 @@ class Search:
             is_unusual = is_command(probe) or unsent_bytes > usual[probe].unsent_bytes + _SUSPECT_BYTES
             if is_unusual and self._is_record(("memory", kind, shape.files >= SMALL), unsent_bytes):
                 yield kind, _enlarge_memory, recipe
-        recipe = Recipe(SMALL, (*state, "install"))
-        cause = state[-1].split()[1], shape.versions >= SMALL // 2
-        hints = checks.check_snapshot(recipe, checks.weights_of(recipe), _SUSPECT_BYTES)
-        if hints and self._is_record((cause, *(hint.kind for hint in hints)), 1):
-            yield cause, _enlarge_snapshot, recipe
 
     def _is_record(self, cause: Hashable, score: float) -> bool:
         if score <= 2 * self._records.get(cause, 0):
@@ -272,5 +275,6 @@ def _enlarge_memory(small: Recipe) -> list[Finding]:
 
 def _enlarge_snapshot(small: Recipe) -> list[Finding]:
     # Two repetitions can multiply each other.
-    recipe = small._replace(size=LARGE // sum(step.startswith("N") for step in small.steps) ** 2)
+    is_stacked = sum(step.startswith("N") for step in small.steps) > 1
+    recipe = small._replace(size=3 * SMALL if is_stacked else LARGE)
     return checks.check_snapshot(recipe, checks.weights_of(recipe))
