@@ -58,7 +58,6 @@ from fileserver.client.results import (
     ruled,
     versioned,
 )
-from fileserver.client.reverting import revert_version
 from fileserver.client.single_reader import SingleReader
 from fileserver.client.transfers import download, upload
 from fileserver.model import files
@@ -333,6 +332,8 @@ class Operations:
 
     async def revert(self, name: bytes | str, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version."""
+        from fileserver.client.reverting import revert_version  # noqa: PLC0415 - few programs need it
+
         encoded = encode_name(name)
         try:
             return await revert_version(self.session, encoded, check_version(version))
