@@ -41,7 +41,7 @@ async def revert_version(session: Streamer, name: Name, version: int, if_version
 
     Raises NoSuchFileError or GoneError if the version can't be read, ClashError, and VersionError.
     """
-    await refuse_clash(session, name)
+    await refuse_clash(session, name, version)
     checks = () if if_version is None else (Check(name, if_version),)
     with suppress(NoSuchFileError):
         return expect(int, await session.call(Proposal((*checks, Revert(name, version)), is_transaction=bool(checks))))
@@ -62,13 +62,17 @@ async def revert_version(session: Streamer, name: Name, version: int, if_version
             return expect(int, await upload.commit())
 
 
-async def refuse_clash(session: Caller, name: Name) -> None:
-    """Raise ClashError if a new file or folder would have a namesake: no local directory could hold both."""
+async def refuse_clash(session: Caller, name: Name, version: int) -> None:
+    """Raise ClashError if a file or folder would come back next to a namesake: no local directory could hold both.
+
+    A namesake that already existed at that version is no obstacle, because programs may use such names on purpose.
+    """
     with suppress(DeniedError):  # A permission for conf/ doesn't include conf.
-        if not is_folder_name(name) and await _is_folder(session, name) and not await _lookup(session, name):
+        inner = None if is_folder_name(name) else await _first_file_in(session, name)
+        if inner and inner.version > version and not await _lookup(session, name):
             raise _clash(name, "is a folder now, so it can't be a file too", "rm -r")
-        while (name := name.rpartition(b"/")[0]) and not await _is_folder(session, name):
-            if not is_folder_name(name) and await _lookup(session, name):
+        while (name := name.rpartition(b"/")[0]) and not await _first_file_in(session, name):
+            if not is_folder_name(name) and (file := await _lookup(session, name)) and file.identity > version:
                 raise _clash(name, "is a file now, so it can't be a folder too", "rm")
 
 
@@ -76,8 +80,10 @@ def _clash(name: Name, problem: str, command: str) -> ClashError:
     return ClashError(f"{name.decode('utf-8', 'replace')} {problem}: first move it away, or delete it with {command}")
 
 
-async def _is_folder(session: Caller, name: Name) -> bool:
-    return not is_too_long(name + b"/") and any(files_in(await session.call(ListFiles(name + b"/", limit=1))))
+async def _first_file_in(session: Caller, name: Name) -> File | None:
+    if is_too_long(name + b"/"):
+        return None
+    return next((file for _, file in files_in(await session.call(ListFiles(name + b"/", limit=1)))), None)
 
 
 async def _lookup(session: Caller, name: Name) -> File | None:

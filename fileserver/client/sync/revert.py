@@ -47,7 +47,7 @@ async def revert_all(
     exclusions = Exclusions([exclude] if isinstance(exclude, str) else exclude)
     is_partial = skips_unknown or bool(exclusions.patterns)
     instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
-    await refuse_clash(session, prefix[: prefix.rfind(b"/") + 1])
+    await refuse_clash(session, prefix[: prefix.rfind(b"/") + 1], instant.version)
     if not (exclusions.patterns or instant.unknown):
         try:
             async with explaining_gaps(session, prefix, instant.version, is_prefix=True):

@@ -117,7 +117,7 @@ def _revert_to_instant(
         raise absence(name, then.instant)
     if is_tree and not recursive:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
-    run(refuse_clash(client.session, then.name))
+    run(refuse_clash(client.session, then.name, then.instant.version))
     if is_tree:
         _revert_folder(context, client, then, options)
         return

@@ -206,6 +206,14 @@ def test_the_history_has_a_version_with_its_type_and_date(web: Web, size: int) -
     assert (answer.headers["content-type"], answer.body) == ("application/pdf", bytes(size))
 
 
+def test_a_file_and_a_folder_that_shared_a_name_can_do_so_again(web: Web, folder: str) -> None:
+    put(web, f"{folder}key")
+    for name in (f"{folder}key/child", f"{folder}key"):
+        version = put(web, name)
+        web("DELETE", f"/files/{name}")
+        assert web("POST", f"/revert/{name}?version={version}").status == 204
+
+
 def test_no_revert_gives_a_file_and_a_folder_one_name(web: Web, folder: str) -> None:
     file = put(web, f"{folder}conf")
     web("DELETE", f"/files/{folder}conf")
