@@ -123,7 +123,9 @@ def remote_tree(client: Client) -> Tree:
         for folder in lineage(path)[:-1]:
             tree.setdefault(folder, Entry("directory"))
         text, content = file.attributes.get("mode"), client.read(file.name).content
-        mode = None if text is None else int(text, 10 if file.attributes.get("writer") == "s3fs" else 8)
+        # A mode can outlive its writer's other attributes, so only the type in it tells octal from s3fs's decimal.
+        is_octal = text is not None and text.lstrip("0").startswith("4" if path.endswith("/") else "1")
+        mode = None if text is None else int(text, 8 if is_octal else 10)
         if path.endswith("/"):
             tree[path] = Entry("directory", b"", mode and stat.S_IMODE(mode))
         elif mode and stat.S_ISLNK(mode):
@@ -189,7 +191,7 @@ class World:
             with suppress(*[OSError] * (self.quirk == "exFAT")):
                 self._edit_locally(getattr(self, edit.side), edit.path, edit.entry)
             return
-        entry, headers = edit.entry, {"x_amz_meta_writer": edit.side}
+        entry, headers = edit.entry, {}
         if entry is None:
             s3(self.running, "DELETE", f"t/{edit.path}")
             return

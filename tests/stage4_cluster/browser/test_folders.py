@@ -300,19 +300,19 @@ def test_restores_content_that_is_older_than_the_history(browser: Browser, forge
 
 @pytest.mark.slow
 def test_a_private_file_stays_private(cluster: Cluster, visit: Visit) -> None:
-    private, name = {"mode": "0100600"}, "private/secret"
+    private, name = {"mode": "0100600", "cache-control": "no-store"}, "private/secret"
     with Client([f"127.0.0.1:{cluster.port(1)}"]) as client, client.watch(name) as changes:
 
         def attributes_after_the_next_write() -> dict[str, str]:
             next(change for change in changes if change.what == "write")
             return dict(client.info(name).attributes)
 
-        client.write(name, b"one", attributes={**private, "cache-control": "no-store", "mtime": "1"})
+        client.write(name, b"one", attributes={**private, "mtime": "1"})
         attributes_after_the_next_write()
         page = visit(f"#/file/{name}?edit", expected=("404",))
         page.get_by_label("Text").fill("two")
         button(page, "Save").click()
-        assert attributes_after_the_next_write() == {**private, "cache-control": "no-store"}
+        assert attributes_after_the_next_write() == private
         expect(page.get_by_label("Content", exact=True)).to_have_text("two")
         button(page, "Delete").click()
         button(page, "Undo").click()
@@ -329,4 +329,4 @@ def test_a_private_file_stays_private(cluster: Cluster, visit: Visit) -> None:
         page = visit(f"#/file/{name}?history")
         page.get_by_role("list", name="Versions").get_by_role("button").last.click()
         button(page, "Restore this version").click()
-        assert attributes_after_the_next_write() == private
+        assert attributes_after_the_next_write() == {**private, "mtime": "1"}

@@ -102,13 +102,15 @@ def test_a_version_that_the_cluster_has_not_reached(client: Client) -> None:
     assert client.asks(b"subscribe 2\r\n") == b"ERR_GONE 1\r\n"
 
 
-def test_changes_from_before_the_upgrade_are_one_transaction() -> None:
+def test_a_replayed_log_of_an_old_release_keeps_its_transactions() -> None:
     client = Client(Server(cluster_version=1))
     commit(client, b"a", b"b")
     commit(client, b"c")
     client.backend.store.upgrade(3)
     commit(client, b"d")
-    assert outline(client.asks(b"track 1\r\n"))[1:] == ["CHANGE 2", "CHANGE 3", "COMMIT 3", "CHANGE 4", "COMMIT 4"]
+    assert outline(client.asks(b"track 1\r\n"))[1:] == [
+        f"{word} {n}" for n in (2, 3, 4) for word in ("CHANGE", "COMMIT")
+    ]
 
 
 def test_only_subscribers_can_ask_for_the_status() -> None:
