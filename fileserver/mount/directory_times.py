@@ -7,10 +7,12 @@ all other mounts each time. So the time is saved like a write: after a pause, an
 from __future__ import annotations
 
 import errno
-from typing import Final
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, TypeAlias
 
 from fileserver.client.errors import ClientError
-from fileserver.client.session import expect
+from fileserver.client.session import Reply, expect
 from fileserver.model.commands import Check, Proposal, SetAttributes
 from fileserver.model.files import Origin, merged_attributes
 from fileserver.mount.attributes import for_write
@@ -23,6 +25,7 @@ from fileserver.mount.remote import CONDITION_FAILED, Remote, RequestError
 
 _PAUSE_SECONDS: Final = 0.1
 _ATTEMPT_SECONDS: Final = 2.0
+_Call: TypeAlias = Callable[[Proposal], Awaitable[Reply]]
 
 
 class DirectoryTimes:
@@ -31,7 +34,7 @@ class DirectoryTimes:
     def __init__(
         self, remote: Remote, nodes: NodeTable, coherence: Coherence, lease: LeaseHolder, names: SharedMutex
     ) -> None:
-        self._session: Final = remote.session
+        self._remote: Final = remote
         self._driver: Final = remote.driver
         self._nodes: Final = nodes
         self._coherence: Final = coherence
@@ -59,24 +62,26 @@ class DirectoryTimes:
             now = self._driver.now()
             for directory, (first_at, last_at) in [*self._unsaved.items()]:
                 is_due = now >= min(last_at + _PAUSE_SECONDS, first_at + UNSAVED_SECONDS_MAX)
-                if is_due and not await self._settle(directory):
+                # Calls may wait for this save, so they have to share its timeout instead of adding their own.
+                if is_due and not await self._settle(directory, self._remote.call):
                     await self._driver.sleep(_ATTEMPT_SECONDS)
                     break
 
     async def save_all(self) -> None:
         """Save all times, unless the cluster is away."""
+        briefly = partial(self._remote.session.call, timeout_seconds=_ATTEMPT_SECONDS)
         for directory in [*self._unsaved] * 2:  # The first attempt may find that the marker has changed.
-            if directory in self._unsaved and not await self._settle(directory):
+            if directory in self._unsaved and not await self._settle(directory, briefly):
                 return
 
-    async def _settle(self, directory: Node) -> bool:
+    async def _settle(self, directory: Node, call: _Call) -> bool:
         """Try once to save a time. Return False if the cluster is away, or the mount is fenced."""
         if not self._nodes.is_trusted:
             return False
         noted = self._unsaved.get(directory)
         try:
             async with self._names, directory.mutex:
-                await self._save(directory)
+                await self._save(directory, call)
         except CONDITION_FAILED:
             self._nodes.doubt(directory)
             return True
@@ -87,7 +92,7 @@ class DirectoryTimes:
             self._unsaved.pop(directory, None)
         return True
 
-    async def _save(self, directory: Node) -> None:
+    async def _save(self, directory: Node, call: _Call) -> None:
         nodes = self._nodes
         if directory.is_stale:
             await self._coherence.refresh(directory)
@@ -100,5 +105,5 @@ class DirectoryTimes:
         proposal = Proposal((Check(name, marker.version), SetAttributes(name, changes)), is_transaction=True)
         attributes, origin = merged_attributes(marker.attributes, changes), Origin(directory.identity).packed
         with nodes.change_in_flight(directory):
-            version = expect(int, await self._session.call(proposal, _ATTEMPT_SECONDS))
+            version = expect(int, await call(proposal))
             nodes.edited(directory, marker._replace(version=version, attributes=attributes, origin=origin))
