@@ -212,10 +212,10 @@ class HistoryChecker:
         for version, (by, _) in model.replaced.items():
             if by <= self._last_without_details or version not in model.changes or version in model.kept.purged:
                 continue
-            name, left = model.changes[version].name, model.changes[version].left
+            name, last = model.changes[version].name, model.last_states[version]
             if by < history.next_version and (file := history.file(version) or history.replaced_file(name, version)):
                 file = history.with_details(name, file)
-                if (file.modified_us, file.attributes) != (left.modified_us, left.details[0]):
+                if (file.modified_us, file.attributes) != (last.modified_us, last.details[0]):
                     raise Violation(f"server {server_id} remembers other attributes or dates of version {version}")
 
     # Called as clients get replies

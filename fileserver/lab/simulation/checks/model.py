@@ -181,6 +181,8 @@ class FilesModel:
         """By version."""
         self.replaced: dict[int, tuple[int, bytes]] = {}
         """By version: the next change of its file, and its content."""
+        self.last_states: dict[int, FileState] = {}
+        """How each of these versions was at its end. Tags and flags can change without a new version."""
         self.links: set[int] = set()
         """The changes that have copied or renamed a file."""
         self.moved: dict[int, int] = {}
@@ -412,6 +414,7 @@ class FilesModel:
         self.equal_copies.discard(self.version)
         if old.version:
             self.replaced[old.version] = self.version, old.content
+            self.last_states[old.version] = old
         left = self._become(index, name, new, 0 if new is NEVER_WAS else self.version)
         if what is EventKind.EXPIRE:
             left = attrs.evolve(left, clock_us=old.deadline_us)
