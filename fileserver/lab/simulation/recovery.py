@@ -237,6 +237,8 @@ class _Recovery:
             needed_bytes += ROW_BYTES_MAX + len(row.name) + attributes_bytes(row.attributes) + size_of(row.content)
         history = server.store.history
         needed_bytes += history.small_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
+        # The lineage of a current file repeats its name.
+        needed_bytes += sum(len(name) for name in history.lineages.current if name in server.store.table.files)
         needed_bytes += min(history.lineages.large_bytes, history.limit_bytes)
         needed_bytes += min(history.lineages.edited_bytes, history.limit_bytes // EDITED_SHARE)
         # Replaced content may be older than the history, and has a budget of its own.
