@@ -51,7 +51,7 @@ class Shared:
     idle: dict[Connection, None] = attrs.field(factory=dict)
     """The connections that wait for a request to begin, oldest first."""
     in_head: dict[Connection, None] = attrs.field(factory=dict)
-    """Those that wait for the rest of a head. They are limited separately, so idle ones never displace a request."""
+    """Connections with an incomplete head. A separate limit keeps idle connections from displacing them."""
 
 
 class _Client(NamedTuple):

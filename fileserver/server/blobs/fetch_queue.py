@@ -1,4 +1,4 @@
-"""The blobs to get from other servers, and who waits for them."""
+"""The blobs to get from other servers, and their waiters."""
 
 from __future__ import annotations
 

@@ -158,7 +158,7 @@ class ClusterDate:
             self._choose(agreed_us, now_us)
         elif (leader := heard.get(leader_id or 0)) and leader.report.agreed_us:
             self._choose(leader.report.agreed_us - leader.at_us, now_us)
-        elif not all_report:  # Waiting for a majority of reports may be in vain.
+        elif not all_report:  # A majority of reports may never arrive.
             self._choose(own_us, now_us)
             self.is_known = False
         is_behind_log = self._chosen_us < logged_us - TOLERANCE_US
