@@ -52,7 +52,7 @@ def measure_scale(place: Path | None, servers: int, photos: int, small: int, tel
 def _grow(cluster: LocalCluster, counts: Mapping[int, int], folder: str) -> tuple[str, ...]:
     """Add files, given their number by size, and restart all servers. Return the figures of the worst server."""
     before = {each: written_bytes(cluster.pid(each)) for each in cluster.ids}
-    with _watching_pauses(cluster) as pauses:
+    with watching_pauses(cluster) as pauses:
         for size_bytes, count in counts.items():
             fill(cluster, Load(servers=(), size_bytes=size_bytes, files=count, folder=f"{folder}/{size_bytes}"))
         await_settled(cluster, _SETTLE_SECONDS)
@@ -75,7 +75,7 @@ def _grow(cluster: LocalCluster, counts: Mapping[int, int], folder: str) -> tupl
 
 
 @contextmanager
-def _watching_pauses(cluster: LocalCluster) -> Iterator[list[float]]:
+def watching_pauses(cluster: LocalCluster) -> Iterator[list[float]]:
     """Yield a list that gets each server's longest pause, in seconds, when the block ends."""
     is_over, pauses = Event(), list[float]()
     with ThreadPoolExecutor(len(cluster.ids)) as threads:
