@@ -11,6 +11,7 @@ from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
 from fileserver.model.files import Name
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.content.blob_table import Sealer
+from fileserver.store.meter import Meter
 from fileserver.store.tables.bucket_table import BucketTable
 from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.clients import ClientTable
@@ -42,6 +43,7 @@ class State:
     """The first date that a batch had. It stands for the dates of older files."""
     dated_clock_us: int = attrs.field(default=0, init=False)
     """The clock at `date_us`, which dates expiries before cluster version 4. Snapshots have it only with rules."""
+    meter: Meter = attrs.field(factory=Meter, init=False, repr=False)
     dates: DateTable = attrs.field(factory=DateTable, init=False, repr=False)
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
     kept: VersionTable = attrs.field(
@@ -64,8 +66,6 @@ class State:
     """Which commands may be used, and what they do (:mod:`fileserver.model.versions`). Not part of snapshots."""
     checkpoint: CheckpointState | None = attrs.field(default=None, init=False, repr=False)
     """The last checkpoint. Not part of snapshots."""
-    batch_steps: int = attrs.field(default=0, init=False, repr=False)
-    """The work that the current batch has caused so far, as `Changes` counts it."""
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 

@@ -43,7 +43,7 @@ FOLDERS = {
         "list_format",
         "loading",
     ),
-    "fileserver.store": ("refused", "content", "tables", "state", "formats", "queries", "commands", "store"),
+    "fileserver.store": ("refused", "meter", "content", "tables", "state", "formats", "queries", "commands", "store"),
     "fileserver.client": ("errors", "core", "drivers", "watches", "locks", "operations", "sync", "client"),
     "fileserver.server": (
         "service",

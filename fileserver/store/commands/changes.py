@@ -20,7 +20,7 @@ from itertools import islice
 from typing import Final
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, ZEROS_MAX
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX
 from fileserver.model.contents import PIECE_BYTES, Content, join_all, join_contents, pieces_of, size_of
 from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, NOT_FOUND, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
@@ -56,8 +56,6 @@ _ZERO_EXTENTS_MAX: Final = 1024
 _COPIED_PIECES_PER_STEP: Final = 64
 _STEPS_PER_NAME: Final = 3
 _STEPS_PER_ATTRIBUTE: Final = 2
-_LIGHT_STEPS_MAX: Final = 100
-"""A command with no more steps than this is executed however much work its batch has caused."""
 
 
 class Role(Enum):
@@ -98,7 +96,7 @@ class Changes:
         self._overlay: dict[Name, File | None] = {}
         self._layouts: dict[int, Layout] = {}  # By uncommitted version.
         self._zeros: dict[int, Extent] = {}  # By size.
-        self._selections = self._selected = self._steps = 0
+        self._selections = self._selected = 0
 
     # Files
 
@@ -364,14 +362,9 @@ class Changes:
     def spend(self, steps: int) -> None:
         """Count names, pieces or attributes that a command is about to go through. Any one file is allowed."""
         state = self._state
-        self._steps += steps
-        state.batch_steps += steps
-        if state.batch_steps > STEPS_MAX and state.cluster_version >= BOUNDED_WORK_SINCE:
-            if self._steps > max(steps, STEPS_MAX):
-                raise Refused(Invalid(Reason.TOO_MUCH_WORK))
-            # Servers can't always foresee the work: an earlier proposal of the batch may create the file.
-            if steps > _LIGHT_STEPS_MAX and state.batch_steps - self._steps > STEPS_MAX:
-                raise Refused(OVERLOADED)
+        state.meter.charge(steps)
+        if state.cluster_version >= BOUNDED_WORK_SINCE:
+            state.meter.limit_as_version_3(steps)
 
     def _authorize(self, name: Name, prefixes: tuple[Name, ...]) -> None:
         if not name.startswith(prefixes):

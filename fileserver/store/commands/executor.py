@@ -39,7 +39,7 @@ from fileserver.store.state import State
 def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
     """Execute a batch, and return a result for each proposal."""
     results: list[Result] = []
-    state.batch_steps = 0
+    state.meter.begin_batch()
     for item in batch:
         if isinstance(item, Proposal):
             results.append(execute(state, session, item))
@@ -54,6 +54,7 @@ def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]
 
 def execute(state: State, session: int, proposal: Proposal) -> Result:
     """Execute a proposal, and return its result."""
+    state.meter.begin_proposal()
     author, once, staged = proposal.author or ANONYMOUS, proposal.once, proposal.staged
     filled: tuple[Command, ...] | None = proposal.commands
     if staged is not None:

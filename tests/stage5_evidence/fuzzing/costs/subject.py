@@ -116,9 +116,9 @@ class Subject:
 
     def _settle(self) -> None:
         while True:
-            self._is_woken, self.store.batch_steps = False, 0
+            self._is_woken, self.store.meter.steps = False, 0
             self.take_turn(self._backend.turn)
-            self.charged += self.store.batch_steps
+            self.charged += self.store.meter.steps
             self.take_turn(self._service.turn)
             while buffers := self._client.output.next_buffers():
                 self.is_refused |= any(b"ERR_" in bytes(each[:200]) for each in buffers)
