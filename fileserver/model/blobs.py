@@ -81,6 +81,8 @@ class Blob:
     """By number."""
     was_read: bool = attrs.field(default=False, repr=False, eq=False)
     """Whether it has been read from memory since the cache last looked."""
+    is_medium: bool = attrs.field(default=False, repr=False, eq=False)
+    """Whether the blob stands in for a loose piece, and counts like one for quotas and the history. Replicated."""
 
     @property
     def is_in_memory(self) -> bool:
