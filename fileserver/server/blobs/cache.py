@@ -10,6 +10,9 @@ from typing import Final
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.store.content.blob_table import BlobTable
 
+STEPS_MAX: Final = 2000
+"""How many blobs one call evicts, and how many it spares. A large cache has millions."""
+
 
 class BlobCache:
     """Counts the blocks in memory that can be read from disk again, and drops some if there are too many."""
@@ -44,14 +47,18 @@ class BlobCache:
         if (blob := self._table.get(blob_id)) is not None:
             blob.blocks = {}
 
-    def trim(self) -> None:
-        """Evict blobs until the rest fits. A blob that was read recently gets a second chance."""
+    def trim(self) -> bool:
+        """Evict some blobs, and return whether the rest fits. A blob that was read recently gets a second chance."""
         limit_bytes = max(min(self._limit_bytes(), self.bytes_max), 0)
-        while self.size_bytes > limit_bytes:
+        spared = evicted = 0
+        while self.size_bytes > limit_bytes and evicted < STEPS_MAX:
             blob_id = next(iter(self._sizes))
             blob = self._table.get(blob_id)
-            if blob is not None and blob.was_read:
+            if blob is not None and blob.was_read and spared < STEPS_MAX:
+                spared += 1
                 blob.was_read = False
                 self._sizes.move_to_end(blob_id)
             else:
+                evicted += 1
                 self.evict(blob_id)
+        return self.size_bytes <= limit_bytes

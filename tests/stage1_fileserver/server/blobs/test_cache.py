@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fileserver.model.blobs import Blob, BlobId
-from fileserver.server.blobs.cache import BlobCache
+from fileserver.server.blobs.cache import STEPS_MAX, BlobCache
 from fileserver.store.content.blob_table import BlobTable
 
 
@@ -52,3 +52,21 @@ def test_a_blob_counts_once_and_stays_in_memory_when_it_is_forgotten() -> None:
     assert server.cache.has_room(10)
     server.add(2)
     assert server.in_memory == [0, 2]
+
+
+def test_a_large_cache_shrinks_in_steps() -> None:
+    server = Server(1 << 30)
+    server.add(2 * STEPS_MAX)
+    server.limit_bytes = 0
+    assert (server.cache.trim(), len(server.in_memory)) == (False, STEPS_MAX)
+    assert (server.cache.trim(), server.in_memory) == (True, [])
+
+
+def test_one_eviction_does_not_search_a_large_cache_in_which_everything_was_read() -> None:
+    server = Server(20 * STEPS_MAX)
+    server.add(2 * STEPS_MAX)
+    for blob in server.blobs:
+        blob.whole().from_memory()
+    server.add()
+    assert sum(blob.was_read for blob in server.blobs) == STEPS_MAX
+    assert server.cache.size_bytes == server.limit_bytes
