@@ -24,6 +24,8 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 from raftnode.storage.filesystem import OpenMode
 
+FILE_BYTES_MIN: Final = 64 << 10
+"""A smaller file counts as this much, since opening it costs more than reading it."""
 _REPORTED_AT_ONCE: Final = 100
 
 
@@ -91,8 +93,9 @@ class Scrubber:
             for blob_id in self._store.sealer.table.ids_in(number):
                 if blob_id in self._states.saved:
                     await self._check(blob_id)
-                    read_bytes += blob_id.size
-                    await self._runtime.sleep(blob_id.size * 1_000_000 // self._options.scrubbed_bytes_per_second)
+                    size_bytes = max(blob_id.size, FILE_BYTES_MIN)
+                    read_bytes += size_bytes
+                    await self._runtime.sleep(size_bytes * 1_000_000 // self._options.scrubbed_bytes_per_second)
         return SLICES
 
     async def _check(self, blob_id: BlobId) -> None:

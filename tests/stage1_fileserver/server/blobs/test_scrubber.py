@@ -16,7 +16,7 @@ from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.fetch_queue import FetchQueue
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
-from fileserver.server.blobs.scrubber import Scrubber
+from fileserver.server.blobs.scrubber import FILE_BYTES_MIN, Scrubber
 from fileserver.server.blobs.states import BlobStates
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.content.blob_table import SLICES
@@ -57,7 +57,7 @@ async def scrub(directory: Directory, rounds: int, files_at_once: int) -> tuple[
     store.sealer.next_number = len(IDS) + 1
     blobs = [*map(store.sealer.table.open, IDS)]
     node = SimpleNamespace(read_barrier=lambda passed: passed())
-    options = BlobOptions(memory_bytes=0, scrubbed_at_once_bytes=files_at_once * len(DATA))
+    options = BlobOptions(memory_bytes=0, scrubbed_at_once_bytes=files_at_once * FILE_BYTES_MIN)
     cache = BlobCache(store.sealer.table, lambda: 0)
     writer = BlobWriter(
         directory, store, node, states, cache, FetchQueue(runtime), options, runtime, lambda *_, **__: None
