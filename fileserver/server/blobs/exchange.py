@@ -136,15 +136,18 @@ class BlobExchange:
                 outcome = found
         return outcome
 
-    async def probe(self, server: int, blob_id: BlobId) -> Kind | None:
-        """Ask a server whether a blob is `GONE`, and return its answer; None if there is none."""
-        return await self._ask(server, Kind.PROBE, blob_id, [0], {})
+    async def probe(self, server: int, ids: Iterable[BlobId]) -> dict[BlobId, Kind | None]:
+        """Ask a server in one round trip which blobs are `GONE`, and return its answers; None where there is none."""
+        asked = [blob_id for blob_id in ids if self._ask(server, Kind.PROBE, blob_id, [0], {})]
+        return {blob_id: await self._await_answers(server, blob_id) for blob_id in asked}
 
     async def _fetch_from(self, server: int, blob_id: BlobId, kind: Kind) -> list[bytes] | Kind:
         firsts = blob_id.block_numbers[::BLOCKS_PER_MESSAGE]
         parts: dict[int, tuple[bytes, ...]] = {}
         while (count := len(parts)) < len(firsts):
-            verdict = await self._ask(server, kind, blob_id, [first for first in firsts if first not in parts], parts)
+            if not self._ask(server, kind, blob_id, [first for first in firsts if first not in parts], parts):
+                return Kind.UNKNOWN
+            verdict = await self._await_answers(server, blob_id)
             if verdict is not None or len(parts) == count:
                 return verdict or Kind.UNKNOWN
         blocks = [*chain.from_iterable(map(parts.__getitem__, firsts))]
@@ -154,18 +157,24 @@ class BlobExchange:
             return Kind.DAMAGED
         return blocks
 
-    async def _ask(
+    def _ask(
         self, server: int, kind: Kind, blob_id: BlobId, firsts: Iterable[int], parts: dict[int, tuple[bytes, ...]]
-    ) -> Kind | None:
-        """Send requests, and add the blocks that arrive in time to ``parts``. Return any other answer."""
+    ) -> bool:
+        """Send requests whose blocks will be added to ``parts``. Return whether to call `_await_answers`."""
         key, runtime = (server, blob_id), self._runtime
         if key in self._requests:  # A probe and a request for the same blob would get each other's answers.
-            return None
+            return False
         self._overdue.pop(key, None)
         if self._node.supported_version(server) is None:
-            return None
+            return False
         sent = {first for first in firsts if self._send(server, BlobMessage(kind, blob_id, first))}
-        request = self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us())
+        self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us())
+        return True
+
+    async def _await_answers(self, server: int, blob_id: BlobId) -> Kind | None:
+        """Wait until a request is answered or overdue, and return any answer other than blocks."""
+        key, runtime = (server, blob_id), self._runtime
+        request = self._requests[key]
         while request.unanswered and request.verdict is None:
             deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
             if runtime.now_us() >= deadline_us:

@@ -17,6 +17,7 @@ from fileserver.server.blobs.writer import BlobWriter
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 
+PROBED_AT_ONCE: Final = 128
 PAUSE_US_MIN: Final = 1_000_000
 PAUSE_FACTOR: Final = 4
 """The pause after a pass is this many times as long as the pass, which keeps the leader busy."""
@@ -45,10 +46,12 @@ class Sweeper:
     async def _sweep(self) -> None:
         raft = self._node.raft
         # The unsaved ones go first, or they would take the space that becomes free.
-        for blob_id in [*self._states.unsaved, *self._states.saved]:
+        ids = [*self._states.unsaved, *self._states.saved]
+        for start in range(0, len(ids), PROBED_AT_ONCE):
             leader = None if raft.is_leader else raft.leader_id
-            answer = None if leader is None else await self._exchange.probe(leader, blob_id)
-            if answer is None:
+            answers = {} if leader is None else await self._exchange.probe(leader, ids[start : start + PROBED_AT_ONCE])
+            if not any(answers.values()):
                 return
-            if answer is Kind.GONE:
-                self._writer.sweep(blob_id)
+            for blob_id, answer in answers.items():
+                if answer is Kind.GONE:
+                    self._writer.sweep(blob_id)
