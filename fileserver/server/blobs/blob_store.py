@@ -100,7 +100,7 @@ class BlobStore:
     def turn(self) -> None:
         """Notice the blobs that have been freed, and the files that the log or a received snapshot has passed."""
         if self._table.freed:
-            self._table.forget_freed()
+            self.writer.notice_freed()
         if self._store.sealer.next_number != self._next_number:
             self._next_number = self._store.sealer.next_number
             self.writer.look_again()

@@ -41,8 +41,15 @@ class FetchQueue:
 
     def __init__(self, runtime: Runtime) -> None:
         self._waiting: Final[OrderedDict[BlobId, Fetch]] = OrderedDict()
+        self._unawaited: Final[OrderedDict[BlobId, None]] = OrderedDict()
+        """Repairs that no caller waits for. They go last, since a lost directory makes one of every blob."""
         self._running: Final[dict[BlobId, Fetch]] = {}
         self._work: Final = Condition(runtime)
+
+    @property
+    def unawaited(self) -> int:
+        """How many queued attempts have no caller waiting."""
+        return len(self._unawaited)
 
     def add(
         self,
@@ -58,7 +65,12 @@ class FetchQueue:
         entry is waiting for it.
         """
         fetch = self._running.get(blob_id) or self._waiting.get(blob_id)
+        if fetch is None and done is None:
+            self._unawaited[blob_id] = None
+            self._work.notify_all()
+            return
         if fetch is None:
+            self._unawaited.pop(blob_id, None)
             fetch = self._waiting[blob_id] = Fetch(blob_id)
             self._work.notify_all()
         fetch.is_for_read |= is_for_read
@@ -71,9 +83,9 @@ class FetchQueue:
 
     async def take(self) -> Fetch:
         """Wait for the next attempt to make."""
-        await self._work.wait_for(lambda: self._waiting)
-        blob_id, fetch = self._waiting.popitem(last=False)
-        self._running[blob_id] = fetch
+        await self._work.wait_for(lambda: self._waiting or self._unawaited)
+        fetch = self._waiting.popitem(last=False)[1] if self._waiting else Fetch(self._unawaited.popitem(last=False)[0])
+        self._running[fetch.blob_id] = fetch
         return fetch
 
     def finish(self, fetch: Fetch) -> None:

@@ -22,7 +22,8 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say
 
 FETCHERS: Final = 8
-_EXPECTED_AT_ONCE: Final = 1000
+_QUEUED_AT_ONCE: Final = 1000
+_ATTEMPTS_AT_ONCE: Final = 50
 _COUNTED_AT_ONCE: Final = 10_000
 _LOG_EVERY_US: Final = 10_000_000
 
@@ -112,13 +113,21 @@ class BlobFetcher:
         """Keep asking for the damaged and expected blobs that no other server has sent, until cancelled."""
         while True:
             await self._runtime.sleep(pause_us)
-            for blob_id in (*self._states.damaged, *islice(self._states.expected, _EXPECTED_AT_ONCE)):
+            if self._queue.unawaited > _QUEUED_AT_ONCE:
+                continue  # The last round is far from over.
+            for count, blob_id in enumerate(
+                [*islice(self._states.expected, _QUEUED_AT_ONCE), *self._states.damaged], 1
+            ):
                 self._queue.add(blob_id)
+                if count % _QUEUED_AT_ONCE == 0:
+                    await self._runtime.sleep(0)
 
     async def run(self) -> None:
         """Fetch one blob after the other, until cancelled. Several tasks can do so."""
         while True:
-            await self._attempt(await self._queue.take())
+            for _ in range(_ATTEMPTS_AT_ONCE):
+                await self._attempt(await self._queue.take())
+            await self._runtime.sleep(0)  # An attempt for a blob that has been freed waits for nothing.
 
     async def _attempt(self, fetch: Fetch) -> None:
         source = fetch.source

@@ -14,6 +14,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from heapq import heappop, heappush
+from itertools import chain, islice
 from typing import Final, TypeAlias
 
 from fileserver.host.blob_format import BlobDamaged
@@ -30,7 +31,11 @@ from raftnode.runtime import Runtime, Say
 from raftnode.storage.errors import DiskFull
 
 RETRY_US: Final = 250_000
-_FILES_AT_ONCE: Final = 256
+_WRITTEN_AT_ONCE: Final = 64
+"""Each file takes a flush, and the log may be waiting for the end of the batch."""
+_REMOVED_AT_ONCE: Final = 256
+_FREED_AT_ONCE: Final = 500
+"""One change can free any number of blobs. Handling this many takes a few milliseconds."""
 
 _Batch: TypeAlias = Sequence[tuple[BlobId, Sequence[bytes]]]
 
@@ -132,6 +137,12 @@ class BlobWriter:
         heappush(self._unused, blob_id)
         self._work.notify_all()
 
+    def notice_freed(self) -> None:
+        """Release some of the blobs that have been freed, and leave the others to the task."""
+        self._table.forget_freed(_FREED_AT_ONCE)
+        if self._table.freed:
+            self._work.notify_all()
+
     def sweep(self, blob_id: BlobId) -> None:
         """Give up a blob that a committed change has freed, although this server has yet to apply that."""
         self._cache.evict(blob_id)
@@ -155,20 +166,21 @@ class BlobWriter:
                 raise DiskFull(str(self.disk_full))
             else:
                 await self._progress.wait()
-        self._table.forget_freed()
-        self._find_garbage()
+        while self._collect():
+            await self._runtime.sleep(0)
         index = next(reversed(self._garbage.values()), 0)
         await self._progress.wait_for(lambda: next(iter(self._garbage.values()), index + 1) > index)
 
     async def run(self) -> None:
         """Write and remove files until cancelled. Raises DiskFailed."""
         while True:
-            self._table.forget_freed()
-            self._find_garbage()
+            self._collect()
             has_removed = await self._remove_garbage()
             has_written = await self._write_unsaved()
             self._progress.notify_all()
-            if not (has_removed or has_written):
+            if self._table.freed or self._has_unused:
+                await self._runtime.sleep(0)
+            elif not (has_removed or has_written):
                 await self._work.wait(RETRY_US if self._garbage or self._states.unsaved else None)
 
     def look_again(self) -> None:
@@ -207,11 +219,14 @@ class BlobWriter:
 
     def _next_batch(self) -> _Batch:
         batch, room_bytes = [], self._options.written_at_once_bytes
-        for blob_id in self._states.unsaved:
+        # Uploads and entries mustn't wait behind thousands of sealed blobs, nor starve the snapshot that needs those.
+        oldest, half = iter(self._states.unsaved), _WRITTEN_AT_ONCE // 2
+        ids = chain(islice(oldest, half), islice(self._after_write, half), islice(oldest, half))
+        for blob_id in dict.fromkeys(ids):
             if (blob := self._table.get(blob_id)) is not None:
                 batch.append((blob_id, [*map(blob.blocks.__getitem__, blob_id.block_numbers)]))
                 room_bytes -= blob_id.size
-                if room_bytes <= 0 or len(batch) == _FILES_AT_ONCE:
+                if room_bytes <= 0 or len(batch) == _WRITTEN_AT_ONCE:
                     break
         return batch
 
@@ -242,18 +257,32 @@ class BlobWriter:
 
     # Removing
 
+    def _collect(self) -> bool:
+        """Add some freed blobs to the garbage, and return whether more are left."""
+        self.notice_freed()
+        self._find_garbage()
+        return bool(self._table.freed) or self._has_unused
+
+    @property
+    def _has_unused(self) -> bool:
+        return bool(self._unused) and self._unused[0].number < self._store.sealer.next_number
+
     def _find_garbage(self) -> None:
-        while self._unused and self._unused[0].number < self._store.sealer.next_number:
-            self._garbage.setdefault(heappop(self._unused), self._node.raft.commit_index)
-            self._work.notify_all()
+        for _ in range(_FREED_AT_ONCE):
+            if not self._has_unused:
+                break
+            blob_id = heappop(self._unused)
+            if not self._table.knows(blob_id):  # Otherwise it is in use again, and `release` will bring it back.
+                self._garbage.setdefault(blob_id, self._node.raft.commit_index)
+                self._work.notify_all()
 
     async def _remove_garbage(self) -> bool:
         """Remove some files, and return whether there were any."""
         ids = [blob_id for blob_id in self._swept if not self._states.has(blob_id)]
         self._swept.clear()
-        while self._garbage and self._is_saved(next(iter(self._garbage.values()))) and len(ids) < _FILES_AT_ONCE:
+        while self._garbage and self._is_saved(next(iter(self._garbage.values()))) and len(ids) < _REMOVED_AT_ONCE:
             blob_id, _ = self._garbage.popitem(last=False)
-            if self._table.get(blob_id) is None:  # Otherwise the log or a received snapshot has created it again.
+            if not self._table.knows(blob_id):  # Otherwise the log or a received snapshot has created it again.
                 self.apply(Event.DROPPED, blob_id)
                 ids.append(blob_id)
         if ids:

@@ -12,6 +12,7 @@ therefore not end up in cycles.
 from __future__ import annotations
 
 import gc
+import sys
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -65,6 +66,10 @@ class BlobTable:
         reference = self._slices[blob_id.number % SLICES].get(blob_id)
         return None if reference is None else reference()
 
+    def knows(self, blob_id: BlobId) -> bool:
+        """Return whether a blob exists, or has yet to be reported as freed."""
+        return blob_id in self._slices[blob_id.number % SLICES]
+
     def ids(self) -> list[BlobId]:
         """Return the ids of all blobs in order, and possibly of some that have just been freed."""
         return sorted(chain.from_iterable(self._slices))
@@ -78,8 +83,10 @@ class BlobTable:
         references = self._slices[blob_id.number % SLICES]
         blob = self.get(blob_id) if blob_id in references else None  # Loading a snapshot saves two calls.
         if blob is None:
-            if self.freed:
-                self.forget_freed()
+            if blob_id in references:  # The end of its earlier life has to be reported first.
+                self._forget(references[blob_id])
+            if self.freed:  # Without a server, nothing else shrinks the table.
+                self.forget_freed(2)
             blob = Blob(blob_id)
             reference = references[blob_id] = _Reference(blob, self._note_freed)
             reference.id = blob_id
@@ -94,15 +101,18 @@ class BlobTable:
             gc.collect()  # Otherwise the present garbage would be frozen too.
             gc.freeze()
 
-    def forget_freed(self) -> None:
-        """Report the blobs that nothing refers to any more."""
-        while self.freed:
-            reference = self.freed.popleft()
-            references = self._slices[reference.id.number % SLICES]
-            if references.get(reference.id) is reference:
-                del references[reference.id]
-                self.purged.discard(reference.id)
-                self.on_freed(reference.id)
+    def forget_freed(self, count_max: int = sys.maxsize) -> None:
+        """Report at most ``count_max`` of the blobs that nothing refers to any more."""
+        while self.freed and count_max:
+            count_max -= 1
+            self._forget(self.freed.popleft())
+
+    def _forget(self, reference: _Reference) -> None:
+        references = self._slices[reference.id.number % SLICES]
+        if references.get(reference.id) is reference:
+            del references[reference.id]
+            self.purged.discard(reference.id)
+            self.on_freed(reference.id)
 
 
 @attrs.define(eq=False)
