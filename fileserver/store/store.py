@@ -293,7 +293,7 @@ class Store(State):
     @property
     def files(self) -> int:
         """The number of files."""
-        return len(self.table.files)
+        return len(self.table.names)
 
     def state_hash(self, history: int = 0) -> str:
         """Return a hexadecimal digest of the state. Two stores that applied the same log have the same one.

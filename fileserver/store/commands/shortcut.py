@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import repeat
 
-from fileserver.model.files import File, Name, as_file, deadline_after
+from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
 from fileserver.model.metadata import ACCESS_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
@@ -72,7 +72,7 @@ def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Itera
 def _may_keep_access(state: State, writes: Writes) -> bool:
     """Return whether a file has an owner or a mode that its write doesn't set. All writes set the same keys."""
     unset = ACCESS_ATTRIBUTES.difference(dict(writes.attributes[0])) if writes.attributes else ACCESS_ATTRIBUTES
-    files = map(as_file, filter(None, map(state.table.files.get, writes.names)))
+    files = map(as_file, state.table.files.get_all(writes.names, NO_FILE))
     return not unset.isdisjoint([key for file in files for key, _ in file.attributes])
 
 

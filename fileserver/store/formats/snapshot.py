@@ -17,7 +17,7 @@ Theory of operation
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from typing import Any, ClassVar, Final, NamedTuple
 
 import attrs
@@ -27,6 +27,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, as_file, unfold_origin, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
+from fileserver.store.formats.attribute_columns import usual_attributes
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.history_chunks import HistoryRestore, history_chunks
@@ -166,11 +167,18 @@ class StoreSnapshot:
         yield from quota_chunks(self._limits)
         yield from self._lock_chunks
         current_versions: set[int] = set()
-        while files := self._view.next_slice(FILES_PER_CHUNK):
+        oldest = self._history.first_version
+        while not self._view.closed:
+            if not (files := self._view.step(FILES_PER_CHUNK)):
+                if not self._view.closed:  # An empty chunk lets the server go on while it passes many newer files.
+                    yield cbor2.dumps((ATTRIBUTES,))
+                continue
             yield from _file_chunks(files, self._writer)
             yield from attribute_chunks(files)
             # A change shares large content through its lineage. If it has loose bytes, the file was compacted.
-            current_versions.update([it.version for _, it in files if type(it.content) is not tuple])
+            current_versions.update(
+                [it.version for _, it in files if it.version >= oldest and type(it.content) is not tuple]
+            )
         yield from self._kept.chunks(self._writer)
         yield from history_chunks(self._history, current_versions, self._writer)
         yield from self._purge_chunks(to_rewrite)
@@ -405,8 +413,13 @@ class StoreRestore:
             self._load_attributes(name, with_flags(flags))
 
     def _read_attributes(self, fields: list[Any]) -> None:
-        for name, *pairs in fields:
-            self._load_attributes(name, tuple(map(tuple, pairs)))
+        for _, group in groupby(sorted(fields, key=len), len):
+            items = [*group]
+            if by_column := usual_attributes(items):
+                self._state.table.load_attributes(*by_column)
+            else:
+                for name, *pairs in items:
+                    self._load_attributes(name, tuple(map(tuple, pairs)))
 
     def _load_attributes(self, name: bytes, attributes: Attributes) -> None:
         if not attributes or not are_attributes(attributes):

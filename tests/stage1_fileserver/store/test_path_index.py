@@ -27,7 +27,7 @@ def test_the_index_agrees_with_sorting(chunks: list, toggled: list, some: tuple)
     """After the chunks are loaded, each step removes a name if it exists, and adds it otherwise."""
     model, loaded = SortedList(), set()
     index = path_index.PathIndex(model)
-    with patch.object(path_index, "LEAF_NAMES_MAX", 3):
+    with patch.multiple(path_index, LEAF_NAMES_MAX=3, WITHOUT_LEAVES_MAX=10):
         for chunk in chunks:
             if new := {*chunk} - loaded:
                 index.load(sorted(new))

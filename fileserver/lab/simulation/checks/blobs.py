@@ -12,7 +12,7 @@ from math import inf
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.blobs import Blob, BlobId, BlobIds
 from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
-from fileserver.model.files import File
+from fileserver.model.files import NO_FILE, File
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import EDITED, KEPT, Row
 
@@ -133,8 +133,9 @@ def _needed_by(store: Store) -> list[BlobId]:
     if not store.sealer.table.count:
         return []
     place = File._fields.index("content")
+    files = store.table.files.get_all(store.table.names, NO_FILE)
     ropes: Iterator[Content] = chain(
-        [file[place] for file in store.table.files.values() if type(file[place]) is tuple],  # type: ignore[misc]
+        [file[place] for file in files if type(file[place]) is tuple],  # type: ignore[misc]
         (part.content for upload in store.multipart.copy() for part in upload.parts.values()),
         (row.content for row in store.kept.index.all_rows()),
         (staged.pieces for staged in store.stagings.staged()),

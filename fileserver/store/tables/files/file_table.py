@@ -1,7 +1,7 @@
 """The files of a store, indexed by name, by path and by deadline.
 
 Theory of operation
-    One dictionary holds the files. The sorted names, the deadlines and the totals are derived from it and updated with
+    A `ShardedDict` holds the files. The sorted names, the deadlines and the totals are derived from it and updated with
     every change. Open views (:mod:`fileserver.store.tables.files.views`) get the old file before it changes.
 
 Invariants
@@ -11,10 +11,11 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import repeat
-from typing import Final
+from operator import mul
+from typing import Final, TypeAlias
 from zlib import crc32
 
 import attrs
@@ -38,8 +39,10 @@ from fileserver.model.files import (
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import Layout
 from fileserver.store.tables.files.path_index import PathIndex
+from fileserver.store.tables.files.sorted_names import SortedNames
 from fileserver.store.tables.files.views import PathView, StoreView
 from fileserver.store.tables.quota_table import QuotaTable
+from fileserver.store.tables.sharded_dict import SHARDS, ShardedDict
 
 DUE_FILES_SEARCHED: Final = 1000
 """The most files that `FileTable.last_due_us` looks at."""
@@ -48,6 +51,9 @@ _FEW_PIECES: Final = 16
 FEW_ATTRIBUTES: Final = 16
 """Going through more attributes than this takes longer than the rest of a change."""
 _LAST_SUFFIX: Final = b"\xff" * NAME_BYTES_MAX
+
+AttributeColumn: TypeAlias = tuple[Sequence[str], Sequence[str]]
+"""One attribute of each of several files: the keys and the values."""
 
 
 def fingerprint(version: int, deadline_us: int) -> int:
@@ -64,6 +70,12 @@ def _total_of(attributes: Attributes) -> int:
     for key, value in attributes:
         total += int(value) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{value}".encode()) + 1) * (FLAGS_MAX + 1)
     return total
+
+
+def _weighted_total(pairs: Iterable[tuple[str, str]], weights: Sequence[int]) -> int:
+    """Return the sum of each pair's `_total_of` times its weight, without a line of Python for each. None is flags."""
+    checksums = map(crc32, map(str.encode, map("\0".join, pairs)))
+    return int(sum(map(mul, checksums, weights)) + sum(weights)) * (FLAGS_MAX + 1)
 
 
 def _if_large(size: int) -> int:
@@ -89,8 +101,8 @@ def shared_attribute(attribute: tuple[str, str]) -> tuple[str, str]:
 class FileTable:
     """All files of one store. Its attributes are for reading only."""
 
-    files: dict[Name, StoredFile] = attrs.field(factory=dict, init=False)
-    names: SortedList = attrs.field(factory=SortedList, init=False)
+    files: ShardedDict[Name, StoredFile] = attrs.field(factory=ShardedDict, init=False)
+    names: SortedNames = attrs.field(factory=SortedNames, init=False)
     by_path: PathIndex = attrs.field(init=False)
     """The names in the order of listings. Snapshots and checkpoints have the order of names, as in earlier releases."""
     deadlines: SortedList = attrs.field(factory=SortedList, init=False)
@@ -115,9 +127,9 @@ class FileTable:
     _loaded_layouts: dict[int, Layout] = attrs.field(factory=dict, init=False)
     """By the id of the content, which copies share."""
     digest: int = attrs.field(default=0, init=False)
-    _by_identity: dict[int, Name] = attrs.field(factory=dict, init=False)
+    _by_identity: ShardedDict[int, Name] = attrs.field(factory=ShardedDict, init=False)
     """The files whose identity isn't their version. Files that are only ever written cost no entry."""
-    _totals: dict[Name, int] = attrs.field(factory=dict, init=False)
+    _totals: ShardedDict[Name, int] = attrs.field(factory=ShardedDict, init=False)
     """The `_total_of` of each file with many attributes."""
 
     def __attrs_post_init__(self) -> None:
@@ -126,7 +138,7 @@ class FileTable:
 
     def get(self, name: Name) -> File | None:
         """Return a file, or None if it doesn't exist."""
-        stored = self.files.get(name)
+        stored = self.files.shards[hash(name) % SHARDS].get(name)
         return None if stored is None else as_file(stored)
 
     def name_of(self, identity: int, *guesses: Name) -> Name | None:
@@ -162,14 +174,15 @@ class FileTable:
 
     def has_versions(self, names: Sequence[Name], versions: Sequence[int]) -> bool:
         """Return whether these are different files, and each has its version; 0 means that it doesn't exist."""
-        current = [self.files.get(name, NO_FILE)[0] for name in names]
+        current = [self.files.shards[hash(name) % SHARDS].get(name, NO_FILE)[0] for name in names]
         return current == [*versions] and len(set(names)) == len(names)
 
     # Changes
 
     def put(self, name: Name, file: StoredFile) -> None:
         """Create or replace a file."""
-        old = self.files.get(name, NO_FILE)
+        files = self.files.shards[hash(name) % SHARDS]
+        old = files.get(name, NO_FILE)
         if self.views:
             for view in self.views:
                 view.save(name, old)
@@ -201,7 +214,7 @@ class FileTable:
             attributes = self._replace_attributes(name, old_attributes, attributes)
         if origin != old_origin:
             self._replace_origin(name, old_origin, origin)
-        self.files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
+        files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
 
     def set_layout(self, name: Name, layout: Layout | None) -> None:
         """Note the layout of a file's new content; None if it wastes nothing. Short content resets it by itself."""
@@ -253,12 +266,13 @@ class FileTable:
 
         The files get the versions after ``version``. ``deadlines`` and ``attributes`` may be empty if none has any.
         """
-        files, is_plain, place = self.files, not (deadlines or attributes or self.views), -1
+        shards, is_plain, place = self.files.shards, not (deadlines or attributes or self.views), -1
         count = len(names)
         old_versions, old_sizes, old_dates = [0] * count, [0] * count, [0] * count
         all_old_attributes: list[Attributes] = [()] * count
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
         for name in names:
+            files = shards[hash(name) % SHARDS]
             old_version, expiry, old_size, old_content, old_attributes, old_date_us, origin = files.get(name, NO_FILE)
             place += 1  # `enumerate` and `zip` are slower.
             version += 1
@@ -308,7 +322,7 @@ class FileTable:
         if bytes_max or files_max:
             used_bytes = self.content_bytes
             if prefix:  # A million files take a tenth of a second.
-                used_bytes = sum(map(size_in, map(self.files.__getitem__, self.names_with(prefix))))
+                used_bytes = sum(map(size_in, self.files.get_all(self.names_with(prefix), NO_FILE)))
             unused = (size for name, size in self.unused.items() if name.startswith(prefix))
             extra_bytes = sum(unused) if self.quotas.counts_unused else 0
             self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix), extra_bytes))
@@ -378,8 +392,31 @@ class FileTable:
             self.deadlines.update([deadline for deadline in expiring if deadline[0]])
             self.may_expire = True
         self.by_path.load(names)
+        self.names.load(names)
         files = zip(versions, deadlines, sizes, contents, repeat(()), dates, repeat(()))
-        self.files.update(zip(names, files, strict=True))
+        self.files.set_all(names, files)
+
+    def load_attributes(self, names: Sequence[Name], columns: Sequence[AttributeColumn]) -> None:
+        """Give files that were just loaded up to `FEW_ATTRIBUTES` attributes each, other than flags.
+
+        Raises:
+            ValueError: a file doesn't exist, or has attributes already.
+        """
+        *start, old, dates, origins = zip(*self.files.get_all(names, NO_FILE), strict=True)
+        if not all(start[0]) or any(old) or any(origins) or len({*names}) < len(names):
+            raise ValueError("a file is missing, or has attributes twice")
+        weights = [crc32(name) + 1 for name in names]
+        shared: list[Iterable[tuple[str, str]]] = []
+        for keys, values in columns:
+            pairs, different = zip(map(_shared_key, keys), values, strict=True), len({*values})
+            if different == 1 == len({*keys}):
+                pair = shared_attribute(next(pairs))
+                shared.append([pair] * len(names))
+                self.digest += sum(weights) * _total_of((pair,)) << 160
+            else:
+                shared.append(pairs if different == len(names) else map(shared_attribute, pairs))
+                self.digest += _weighted_total(zip(keys, values, strict=True), weights) << 160
+        self.files.set_all(names, zip(*start, zip(*shared, strict=True), dates, origins, strict=True))
 
     def load_layout(self, name: Name, content: Content) -> None:
         """Note the layout of a file from a snapshot."""
@@ -388,7 +425,6 @@ class FileTable:
             self._loaded_layouts[id(content)] = self.layouts[name]
 
     def finish_loading(self) -> None:
-        """Sort the names, which takes much longer if done chunk by chunk."""
-        self.names.update(self.files)
+        """Drop what only loading needs."""
         self.by_path.finish_loading()
         self._loaded_layouts.clear()

@@ -5,6 +5,7 @@ Theory of operation
     loaded in steps. This index keeps only names, in leaves, and computes the few paths that a binary search looks at.
 
     Until a name has a ``%``, both orders are the same, so there are no leaves and the sorted names are used instead.
+    Many names have leaves anyway, since making them all at once would stall the server.
 
 Invariants
     The paths in leaf ``n`` are from ``_bounds[n - 1]`` to ``_bounds[n]``. Only a sole leaf can be empty.
@@ -24,6 +25,7 @@ from fileserver.model.files import Name
 from fileserver.model.names import path_of
 
 LEAF_NAMES_MAX: Final = 1024
+WITHOUT_LEAVES_MAX: Final = 250_000
 _PERCENT: Final = ord("%")
 
 
@@ -37,17 +39,20 @@ class PathIndex:
     _bounds: list[bytes] = attrs.field(factory=list, init=False)
     _has_escapes: list[bool] = attrs.field(factory=list, init=False)
     """For each leaf; if not, its names are their own paths, and searching it is faster."""
+    _count: int = attrs.field(default=0, init=False)
+    """How many names there are while there are no leaves. Asking `_names` takes longer."""
 
     def add(self, name: Name) -> None:
         """Add a new name."""
         if not self._leaves:
-            if _PERCENT not in name:
+            if _PERCENT not in name and self._count < WITHOUT_LEAVES_MAX:
+                self._count += 1
                 return
             self._make_leaves()
-        path = path_of(name)
-        number, place = self._locate(path)
+        path = path_of(name) if _PERCENT in name else name
+        number = bisect_left(self._bounds, path)
         leaf = self._leaves[number]
-        leaf.insert(place, name)
+        leaf.insert(self._place(number, path), name)
         if path != name:
             self._has_escapes[number] = True
         if len(leaf) > LEAF_NAMES_MAX:
@@ -61,12 +66,14 @@ class PathIndex:
 
     def finish_loading(self) -> None:
         """Drop the leaves if they aren't needed."""
-        if not any(self._has_escapes):
+        self._count = len(self._names)
+        if self._count <= WITHOUT_LEAVES_MAX and not any(self._has_escapes):
             self._leaves, self._bounds, self._has_escapes = [], [], []
 
     def remove(self, name: Name) -> None:
         """Remove a name, which must be there."""
         if not self._leaves:
+            self._count -= 1
             return
         number, place = self._locate(path_of(name))
         while self._leaves[number][place : place + 1] != [name]:

@@ -20,10 +20,10 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from functools import partial
 from heapq import merge
-from itertools import accumulate, chain, islice, repeat, takewhile, tee
+from itertools import accumulate, chain, islice, takewhile, tee
 from operator import methodcaller
 from typing import Final
 
@@ -34,10 +34,12 @@ from fileserver.model.contents import pieces_of
 from fileserver.model.files import FOLDER, NO_FILE, File, StoredFile, as_file, size_in
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges
 from fileserver.store.tables.files.path_index import PathIndex
+from fileserver.store.tables.sharded_dict import ShardedDict
 
 SAVED_FILE_BYTES: Final = 300
 """The memory that a saved record takes, in addition to its content."""
 _AFTER_SLASH: Final = b"0"
+_NO_RECORDS: Final = ShardedDict[bytes, StoredFile]()
 
 
 def _memory_of(record: StoredFile) -> int:
@@ -57,7 +59,7 @@ class StoreView:
     """In order. None begins with another one."""
     _start: bytes
     """The name from which on they are shown."""
-    _records: Mapping[bytes, StoredFile] = attrs.field(repr=False)
+    _records: ShardedDict[bytes, StoredFile] = attrs.field(repr=False)
     """The table's files, by name."""
     _names: SortedList = attrs.field(repr=False)
     """The table's names, in order."""
@@ -87,25 +89,29 @@ class StoreView:
         With ``limit_bytes``, return at most that much content, unless the first file alone has more.
         """
         while not self.closed:
-            names = self._next_names(limit)
-            if not names:
-                self.close()
-                break
-            records = list(map(self._records.get, names, repeat(NO_FILE)))
-            if self._saved:
-                records = [self._saved.get(name, record) for name, record in zip(names, records, strict=True)]
-            if limit_bytes is not None:
-                fitting = bisect_right(list(accumulate(map(size_in, records))), limit_bytes) or 1
-                del names[fitting:], records[fitting:]
-            self._cursor = names[-1]
-            if self._saved:
-                self._forget(names)
-            files = list(zip(names, map(as_file, records), strict=True))
-            if NO_FILE in records:
-                files = [(name, record) for name, record in files if record.version]
-            if files:  # Otherwise all files of the slice are newer than the view.
+            if files := self.step(limit, limit_bytes):
                 return files
         return []
+
+    def step(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, File]]:
+        """Pass up to ``limit`` names of an open view, and return their files; none if all are newer than the view."""
+        names = self._next_names(limit)
+        if not names:
+            self.close()
+            return []
+        records = list(self._records.get_all(names, NO_FILE))
+        if self._saved:
+            records = [self._saved.get(name, record) for name, record in zip(names, records, strict=True)]
+        if limit_bytes is not None:
+            fitting = bisect_right(list(accumulate(map(size_in, records))), limit_bytes) or 1
+            del names[fitting:], records[fitting:]
+        self._cursor = names[-1]
+        if self._saved:
+            self._forget(names)
+        files = list(zip(names, map(as_file, records), strict=True))
+        if NO_FILE in records:
+            files = [(name, record) for name, record in files if record.version]
+        return files
 
     def save(self, name: bytes, record: StoredFile) -> None:
         """Save the record of a file that is about to change. Called by the table."""
@@ -133,7 +139,7 @@ class StoreView:
         """Stop saving changes. Can be called more than once."""
         if not self.closed:
             self._open_views.remove(self)
-            self._records = {}  # A snapshot may replace the table, whose content has to be freed then.
+            self._records = _NO_RECORDS  # A snapshot may replace the table, whose content has to be freed then.
             self._saved.clear()
             self.saved_bytes = 0
             self._removed_names.clear()
@@ -251,7 +257,7 @@ class PathView(StoreView):
     def _unchanged(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, File]]:
         ranges = [self._range(prefix, start, end) for prefix in self._prefixes]
         names, keys = tee(ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of))
-        return zip(names, map(as_file, map(self._records.__getitem__, keys)), strict=True)
+        return zip(names, map(as_file, self._records.get_all(keys, NO_FILE)), strict=True)
 
     def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[bytes]:
         ranges = (self._by_path.between(max(low, start), min(high, end)) for low, high in path_ranges(prefix))

@@ -12,13 +12,14 @@ import attrs
 
 from fileserver.model.files import File, Name
 from fileserver.store.tables.kept.row import Row
+from fileserver.store.tables.sharded_dict import ShardedDict
 
 
 @attrs.frozen(eq=False)
 class RenamedVersions:
     """An index that follows from the rows alone, so snapshots don't have it."""
 
-    by_identity: dict[int, list[tuple[int, Name]]] = attrs.Factory(dict)
+    by_identity: ShardedDict[int, list[tuple[int, Name]]] = attrs.Factory(ShardedDict)
     """The ids and names, oldest first."""
 
     def count(self, row: Row, sign: int) -> None:

@@ -1,0 +1,24 @@
+"""Names in their own order."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from sortedcontainers import SortedList
+
+from fileserver.model.files import Name
+
+
+class SortedNames(SortedList):  # type: ignore[misc]
+    """A sorted list that can be loaded in steps. `update` either sorts everything again or adds names one by one."""
+
+    def load(self, names: Sequence[Name]) -> None:
+        """Append some hundred names, which are in order and come after all others."""
+        if not self:
+            self.update(names)
+            return
+        self._lists[-1] += names
+        self._maxes[-1] = names[-1]
+        self._len += len(names)
+        self._index.clear()
+        self._expand(len(self._lists) - 1)
