@@ -29,7 +29,7 @@ from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.joining import with_server
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import is_host
-from fileserver.host import heap, ports, server_log, shutdown
+from fileserver.host import collector, heap, ports, server_log, shutdown
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
@@ -217,6 +217,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
     end, why, status = "stopped", None, EXIT_UNUSABLE
     try:
         async with trio.open_nursery() as watching:
+            watching.start_soon(collector.Collector().run)
             async with trio.open_nursery() as nursery:
                 watching.start_soon(_cancel_at_signal, nursery.cancel_scope)
                 is_by_client = await nursery.start(serve_it, *arguments)

@@ -9,6 +9,7 @@ from typing import Protocol
 import trio
 
 from fileserver.config import ClusterConfig
+from fileserver.host import collector
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.directory import identity, members_file
@@ -45,7 +46,8 @@ async def recover(
         _log_damage(recovered)
         store = Store(History(config.history_bytes))
         try:
-            return store, storage, make_node(storage=storage, recovered=recovered, machine=StoreMachine(store))
+            with collector.loading():
+                return store, storage, make_node(storage=storage, recovered=recovered, machine=StoreMachine(store))
         except SnapshotCorrupt as error:
             storage.close()
             if error.path in damaged:

@@ -129,9 +129,7 @@ class Output:
         self.buffers.clear()
         self.unsent_bytes, self.awaits_room = 0, False
         if not self.is_lost:
-            del (
-                self._writer
-            )  # A cycle that is frozen (:mod:`fileserver.store.content.blob_table`) would never be freed.
+            del self._writer  # A cycle that is frozen (:mod:`fileserver.host.collector`) would never be freed.
         self.is_lost = self.is_closed = True
 
     # The backlog

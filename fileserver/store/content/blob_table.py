@@ -2,16 +2,10 @@
 
 The table holds no blob alive. Python's reference counts decide when one is no longer needed, so no user of content
 can forget to pin it.
-
-Each blob adds about six objects that Python's garbage collector has to visit, which would pause a server with a million
-large files for over a second. So a large table *freezes* all objects of the process from time to time. The collector
-ignores frozen objects, and only their reference counts free them. Short-lived objects such as connections must
-therefore not end up in cycles.
 """
 
 from __future__ import annotations
 
-import gc
 import sys
 import weakref
 from collections import deque
@@ -29,8 +23,6 @@ ENCLOSED_BYTES_MAX: Final = 4096
 """Loose bytes between two extents never grow, so they are sealed unless a file of their own would be mostly empty."""
 SLICES: Final = 150
 """The table is divided by the numbers of the blobs. Copying or enlarging one of a million would stall the server."""
-FROZEN_AT_ONCE: Final = 10_000
-"""Collecting garbage among the objects of this many blobs takes about 10 ms."""
 
 
 class _Reference(weakref.ref[Blob]):
@@ -54,7 +46,6 @@ class BlobTable:
         """The blobs that have purged bytes between those of a current file, which compaction has to rewrite."""
         self._note_freed: Final = self.freed.append
         self._slices: Final[list[dict[BlobId, _Reference]]] = [{} for _ in range(SLICES)]
-        self._unfrozen = 0
 
     @property
     def count(self) -> int:
@@ -90,16 +81,7 @@ class BlobTable:
             blob = Blob(blob_id)
             reference = references[blob_id] = _Reference(blob, self._note_freed)
             reference.id = blob_id
-            self._unfrozen += 1
-            if self._unfrozen >= FROZEN_AT_ONCE:
-                self._freeze_if_large()
         return blob
-
-    def _freeze_if_large(self) -> None:
-        self._unfrozen = 0
-        if self.count >= FROZEN_AT_ONCE:
-            gc.collect()  # Otherwise the present garbage would be frozen too.
-            gc.freeze()
 
     def forget_freed(self, count_max: int = sys.maxsize) -> None:
         """Report at most ``count_max`` of the blobs that nothing refers to any more."""

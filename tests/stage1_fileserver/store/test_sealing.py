@@ -8,11 +8,10 @@ from random import Random
 import cbor2
 import pytest
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import ForgetContent, Increment, Prepend
 from fileserver.model.contents import PIECE_BYTES, bytes_of, extents_of, pieces_of
 from fileserver.model.errors import STAGING_LOST
-from fileserver.store.content.blob_table import FROZEN_AT_ONCE, BlobTable
 from fileserver.store.formats.columns import pack_numbers
 from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_LINEAGES, LINEAGE, PIECES, PLAIN, ROPE, BadSnapshot
 from fileserver.store.store import Store
@@ -316,26 +315,6 @@ def test_a_closed_view_keeps_no_blob_of_the_files_that_a_snapshot_has_replaced()
     load(store, [*own_store().snapshot()])
     assert store.sealer.table.get(blob_id) is None
     assert view.next_slice(1) == []
-
-
-def test_many_blobs_are_hidden_from_the_garbage_collector_and_still_freed() -> None:
-    table = BlobTable()
-    try:
-        blobs = [table.open(BlobId(number, 1, 0)) for number in range(2 * FROZEN_AT_ONCE + 5)]
-        visited = [each for each in gc.get_objects() if type(each) is Blob and table.get(each.id) is each]
-        assert visited == blobs[-5:]
-        del blobs, visited
-        table.forget_freed()
-        assert table.ids() == []
-    finally:
-        gc.unfreeze()
-
-
-def test_blobs_that_come_and_go_freeze_nothing() -> None:
-    table, frozen = BlobTable(), gc.get_freeze_count()
-    for number in range(FROZEN_AT_ONCE + 1):
-        table.open(BlobId(number, 1, 0))
-    assert gc.get_freeze_count() <= frozen
 
 
 def test_a_state_that_a_snapshot_replaces_is_freed_without_the_garbage_collector() -> None:
