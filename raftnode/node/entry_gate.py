@@ -5,7 +5,7 @@ hold as they are, and a node with an entry also has its attachments. Heartbeats 
 able to elect another leader if the attachments have died with the last one.
 
 * A follower *holds* the leader's messages from the first such entry on. The leader's window limits their size.
-* A leader drops another server's proposals from the first such batch on. That server sends them again.
+* A leader holds another server's proposals from the first such batch on, for a while. That server sends them again.
 
 A voter whose disk is full lets entries pass, since a majority has flushed their attachments before they were proposed.
 Otherwise one more failure would end all locks, and the deletes that make room. It says that it lacks attachments until
@@ -24,12 +24,15 @@ import attrs
 
 from raftnode.attachments import NEEDS_ATTACHMENTS, Attachments
 from raftnode.disk_tasks.disk_space import DiskSpace
-from raftnode.network.proposals import Proposals
+from raftnode.network.proposals import Proposals, Propose
 from raftnode.sessions.entries import HEADER_BYTES, needs_attachments
+from raftnode.sessions.proposer import RESEND_US
 from statemachine.interface.messages import AppendEntries
 from statemachine.raft import Raft
 
 RETRY_US: Final = 250_000
+PROPOSALS_HELD_US: Final = RESEND_US // 2
+"""Held proposals are dropped before their sender repeats them, so they can't pile up."""
 LOOKAHEAD: Final = 64
 """For how many entries a follower gets attachments at once. One at a time, it would never catch up."""
 
@@ -54,6 +57,8 @@ class EntryGate:
     _wake: Callable[[], None]
     held: deque[AppendEntries] = attrs.field(factory=deque, init=False)
     """Messages of the current leader with consecutive entries. For reading only."""
+    held_proposals: dict[int, tuple[int, tuple[Propose, ...]]] = attrs.field(factory=dict, init=False)
+    """By sender, until when to hold which batches. For reading only."""
     reading_us: int = attrs.field(default=0, init=False)
     """The leader's latest reading of the cluster clock. The readings of held messages are outdated."""
     _attempts: dict[bytes, _Attempt] = attrs.field(factory=dict, init=False)
@@ -61,11 +66,18 @@ class EntryGate:
     _term: int = attrs.field(default=0, init=False)
 
     def admit_proposals(self, sender: int, proposals: Proposals) -> Proposals:
-        """Return the batches that may be appended now."""
+        """Return the batches that may be appended now, beginning with those that were held."""
         self._enter(self._raft.current_term)
+        until_us = 0
+        if sender in self.held_proposals:
+            held_until_us, earlier = self.held_proposals.pop(sender)
+            if self._now_us() < held_until_us:
+                until_us, proposals = held_until_us, Proposals((*earlier, *proposals.items))
         for count, item in enumerate(proposals.items):
             if item.payload.startswith(NEEDS_ATTACHMENTS):
                 if not (self._raft.is_leader and (self._is_exempt or self._obtain(item.payload, sender))):
+                    until_us = until_us or self._now_us() + PROPOSALS_HELD_US
+                    self.held_proposals[sender] = until_us, proposals.items[count:]
                     return Proposals(proposals.items[:count])
                 self._attempts.pop(item.payload, None)
         return proposals
@@ -109,6 +121,7 @@ class EntryGate:
         if term > self._term:
             self._term, self.reading_us = term, 0
             self.held.clear()
+            self.held_proposals.clear()
             self._attempts.clear()
 
     def _count_admitted(self, message: AppendEntries) -> int:

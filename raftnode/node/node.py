@@ -408,6 +408,9 @@ class Node:
         if self._gate is not None and self._gate.held:
             for message in self._gate.release():
                 self._receive_entries(message.leader_id, message, self._gate.reading_us, now_us)
+        if self._gate is not None and self._gate.held_proposals:
+            for sender in [*self._gate.held_proposals]:
+                self._proposer.receive(sender, self._gate.admit_proposals(sender, Proposals(())))
         if now_us >= self.raft.deadline_us:
             self.raft.step(Timeout(), now_us)
 

@@ -26,6 +26,7 @@ TIMEOUT_US_MAX: Final = 60_000_000
 _TIMEOUT_FACTOR: Final = 4
 """An answer may take this many times as long as the last one."""
 _OVERDUE_MAX: Final = 256
+_LOOK_US: Final = 100_000
 
 
 @attrs.define(eq=False)
@@ -175,14 +176,14 @@ class BlobExchange:
         """Wait until a request is answered or overdue, and return any answer other than blocks."""
         key, runtime = (server, blob_id), self._runtime
         request = self._requests[key]
-        while request.unanswered and request.verdict is None:
+        while request.unanswered and request.verdict is None and self._node.supported_version(server) is not None:
             deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
             if runtime.now_us() >= deadline_us:
                 self._overdue[key] = request.progress_us
                 if len(self._overdue) > _OVERDUE_MAX:
                     self._overdue.popitem(last=False)
                 break
-            # Answers to other requests may shorten the timeout meanwhile.
-            await runtime.wait_until(request.answered, min(deadline_us, runtime.now_us() + TIMEOUT_US_MIN))
+            # Meanwhile the server may disconnect, or its answers to other requests may shorten the timeout.
+            await runtime.wait_until(request.answered, min(deadline_us, runtime.now_us() + _LOOK_US))
         del self._requests[key]
         return request.verdict

@@ -113,7 +113,10 @@ def test_a_new_leader_fetches_what_the_last_majority_has(cluster: Cluster) -> No
     cluster.run_for(300 * MILLISECOND_US)
     cluster.crash(leader)
     cluster.only_candidate(lacking)
-    cluster.finish_asks(ask)
+    cluster.wait(lambda: cluster.server(lacking).is_leader, 10 * SECOND_US, "the server without the blob is elected")
+    cluster.finish_asks(
+        ask, cluster.ask(origin, write(b"later", cluster.rng.randbytes(20))), within_us=500 * MILLISECOND_US
+    )
     assert ask.ok
     assert blobs_of(cluster, lacking) == blobs_of(cluster, origin)
 
