@@ -3,6 +3,8 @@
 A blob never changes, and has the same id on every server. Its bytes may or may not be in this server's memory, so
 applying the log must never look at them. Content refers to a blob through an `Extent`, and a blob exists as long as
 anything refers to it: a file, the history, a view or a reply that is being sent.
+
+A *hole* is an extent of `ZEROS`, a blob that every server knows. It has no file, and is in no table or cache.
 """
 
 from __future__ import annotations
@@ -108,8 +110,10 @@ class Extent:
 
     def __getitem__(self, bounds: slice) -> Extent:
         """Return a part of the extent."""
-        start, end, _ = bounds.indices(len(self))
-        return self if end - start == len(self) else Extent(self.blob, self.start + start, self.start + max(start, end))
+        size = self.end - self.start
+        start, end, _ = bounds.indices(size)
+        shift = -start if self.blob is ZEROS else self.start  # Holes begin at 0, so that equally long ones are equal.
+        return self if end - start == size else Extent(self.blob, shift + start, shift + max(start, end))
 
     @property
     def block_numbers(self) -> range:
@@ -131,6 +135,12 @@ class Extent:
             blocks[number][max(self.start - number * BLOCK_BYTES, 0) : self.end - number * BLOCK_BYTES]
             for number in self.block_numbers
         ]
+
+
+ZEROS: Final = Blob(
+    BlobId(0, BLOB_BYTES_MAX, 0), dict.fromkeys(range(BLOB_BYTES_MAX // BLOCK_BYTES), bytes(BLOCK_BYTES))
+)
+LONGEST_HOLE: Final = ZEROS.whole()
 
 
 def as_blocks(pieces: Iterable[bytes]) -> list[bytes]:

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import Final, TypeAlias
 
-from fileserver.model.blobs import BLOCK_BYTES, Extent
+from fileserver.model.blobs import BLOCK_BYTES, ZEROS, Extent
 
 PIECE_BYTES: Final = BLOCK_BYTES
 """The maximum length of a loose piece. Longer content is *large*."""
@@ -49,8 +49,27 @@ def is_loose(content: Content) -> bool:
 
 
 def extents_of(content: Content) -> Iterator[Extent]:
-    """Yield the pieces that are extents."""
-    return (piece for piece in pieces_of(content) if isinstance(piece, Extent))
+    """Yield the pieces that are extents, except for holes."""
+    return (piece for piece in pieces_of(content) if isinstance(piece, Extent) and piece.blob is not ZEROS)
+
+
+def is_hole(piece: Piece) -> bool:
+    """Return whether a piece stands for zeros that are stored nowhere."""
+    return type(piece) is Extent and piece.blob is ZEROS
+
+
+def partial_extents(pieces: Iterable[Piece]) -> list[Extent]:
+    """Return the extents that have only a part of their blob, except for holes and parts of medium blobs."""
+    return [
+        it
+        for it in pieces
+        if type(it) is Extent and it.end - it.start < it.blob.id.size and it.blob is not ZEROS and not it.blob.is_medium
+    ]
+
+
+def lengths_of(pieces: Iterable[Piece]) -> list[int]:
+    """Return the length of each piece, without a Python call for each extent."""
+    return [piece.end - piece.start if type(piece) is Extent else len(piece) for piece in pieces]
 
 
 def loaded_pieces(content: Content) -> Sequence[bytes]:
@@ -83,7 +102,7 @@ def memory_of(rope: Rope) -> int:
 
 def unused_bytes(pieces: Iterable[Piece]) -> int:
     """Return how much of their blobs some pieces keep on disk without using it. Patches and copies of ranges do."""
-    partial = [each for each in pieces if type(each) is Extent and each.end - each.start < each.blob.id.size]
+    partial = partial_extents(pieces)
     return max(sum(blob_id.size for blob_id in {each.blob.id for each in partial}) - sum(map(len, partial)), 0)
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from fileserver.model.blobs import Extent
 from fileserver.model.commands import Proposal, ReportDigest
-from fileserver.model.contents import pieces_of
+from fileserver.model.contents import is_hole, pieces_of
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import File, fold_origin
 from fileserver.model.names import path_of
@@ -146,6 +146,8 @@ class Comparison:
         for _ in range(UNREADABLE_ATTEMPTS):
             if self._store.checkpoint is not checkpoint:
                 break
+            if is_hole(extent):
+                return extent.from_memory()
             if (loaded := await self._blobs.load_and_check(extent)) is not None:
                 self.unreadable = None
                 return loaded

@@ -127,7 +127,7 @@ class Compactor:
     async def _load(self, content: Content) -> Content | None:
         """Return content without extents; None if some of it can't be read. Each blob is read once."""
         spans: dict[BlobId, Extent] = {}
-        for extent in extents_of(content):
+        for extent in (piece for piece in pieces_of(content) if isinstance(piece, Extent)):
             known = spans.get(extent.blob.id, extent)
             spans[extent.blob.id] = Extent(extent.blob, min(known.start, extent.start), max(known.end, extent.end))
         loaded: dict[BlobId, memoryview] = {}

@@ -19,9 +19,9 @@ from heapq import merge
 from itertools import islice
 from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.blobs import BLOB_BYTES_MAX, LONGEST_HOLE, Extent
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX
-from fileserver.model.contents import PIECE_BYTES, Content, join_all, join_contents, pieces_of, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, is_hole, join_all, join_contents, pieces_of, size_of
 from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, NOT_FOUND, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import (
@@ -42,7 +42,7 @@ from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, Uploa
 from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
 from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, Source
-from fileserver.store.content.layout import Layout
+from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
 from fileserver.store.queries.past import Past
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -51,6 +51,8 @@ from fileserver.store.tables.multipart_table import UploadChange
 
 PATCHED_PIECES_MAX: Final = 30_000
 """With this many pieces more than its size explains, a file takes no patches until it has been compacted."""
+LOOSE_ZEROS_MAX: Final = 1024
+"""A longer gap becomes a hole."""
 _ZERO_EXTENTS_MAX: Final = 1024
 """A longer gap is made of a large blob of zeros instead of a small one."""
 _COPIED_PIECES_PER_STEP: Final = 64
@@ -159,7 +161,7 @@ class Changes:
         if type(content) is tuple:
             self.spend(len(content))
             content = self._state.sealer.seal(content)
-            layout = Layout.of(content)
+            layout = self._new_layout(content)
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us, origin)
         self._add(WRITE, name, old, new, layout)
         return new
@@ -213,22 +215,28 @@ class Changes:
         """Add content to the end of a file, or create it, and return it. Attributes are dropped as by `put`."""
         old, layout = self.open(name), None
         self.spend(len(pieces_of(old.content)) if old else 0)
-        if old is not None and self._is_patched(old.content):  # Sealing would make a blob of each patch.
-            layout = self._layout_of(name, old).spliced(old.size, old.size, content, self._state.sealer.seal_all)
-            whole = layout.content
-        else:
-            whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
-            if type(whole) is tuple and (type(content) is tuple or (old and self._known_layout(name, old))):
+        sealer = self._state.sealer
+        if old is None or (before := self._layout_for_append(name, old)) is None:
+            whole = sealer.seal(join_contents(old.content if old else b"", content))
+            if type(whole) is tuple and (type(content) is tuple or len(whole) > LONG_ROPE_PIECES):
                 layout = Layout.of(whole)
+        else:
+            if before.enclosed_bytes and self._state.cluster_version >= EDITS_SINCE:
+                layout = before.spliced(old.size, old.size, content, sealer.seal_all)  # `seal` makes a blob per patch.
+            else:
+                layout = before.appended(content, sealer.seal)
+            whole = layout.content
         size = (old.size if old else 0) + size_of(content)
         attributes, origin = attributes and after_edit(attributes), self._origin_after(old)
         new = File(self._version + 1, deadline_us, size, whole, attributes, self._state.date_us, origin)
         self._add(APPEND, name, old, new, layout)
         return new
 
-    def _is_patched(self, content: Content) -> bool:
-        is_rope = type(content) is tuple and self._state.cluster_version >= EDITS_SINCE
-        return is_rope and bytes in map(type, pieces_of(content)[1:-1])
+    def _layout_for_append(self, name: Name, file: File) -> Layout | None:
+        if type(file.content) is not tuple:
+            return None
+        known = self._known_layout(name, file)
+        return Layout.of(file.content) if known is None and bytes in map(type, file.content[1:-1]) else known
 
     def edit(self, name: Name, offset: int, content: Content, size: int, attributes: Attributes) -> File:
         """Put content at an offset of a file, which must exist, and give the file a size. A gap gets zeros."""
@@ -239,9 +247,10 @@ class Changes:
             raise Refused(OVERLOADED)
         self.spend(len(before.pieces) // _COPIED_PIECES_PER_STEP)
         start, end = min(offset, old.size), old.size if until >= size else until
-        after = before.spliced(
-            start, end, join_all((self._zeros_of(offset - start), content)), self._state.sealer.seal_all
-        )
+        # A file that grows in many steps extends its last hole, instead of getting a piece each time.
+        hole = len(before.pieces[-1]) if 0 < start < offset and is_hole(before.pieces[-1]) else 0
+        inserted = join_all((self._zeros_of(offset - start + hole), content))
+        after = before.spliced(start - hole, end, inserted, self._state.sealer.seal_all)
         origin = self._origin_after(old)
         new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us, origin)
         effect = self._add(APPEND if content and offset == old.size else WRITE, name, old, new, after)
@@ -249,11 +258,16 @@ class Changes:
         return new
 
     def _zeros_of(self, count: int) -> Content:
-        """Return zeros. Long gaps repeat one blob, which all commands of the proposal share."""
-        if count <= PIECE_BYTES:
+        """Return zeros. Long gaps are holes, or before cluster version 4 repeat a blob that the proposal creates."""
+        has_holes = self._state.cluster_version >= VERSION_4
+        if count <= (LOOSE_ZEROS_MAX if has_holes else PIECE_BYTES):
             return bytes(count)
         if count > ZEROS_MAX:
             raise Refused(Invalid(Reason.TOO_MUCH_WORK))
+        if has_holes:
+            whole, rest = divmod(count, len(LONGEST_HOLE))
+            self._state.meter.charge(2 * STEPS_PER_PIECE * whole)
+            return (LONGEST_HOLE,) * whole + (LONGEST_HOLE[:rest],) * bool(rest)
         size = PIECE_BYTES if count <= _ZERO_EXTENTS_MAX * PIECE_BYTES else BLOB_BYTES_MAX
         self.spend(count // size)
         if size not in self._zeros:
@@ -311,7 +325,7 @@ class Changes:
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
             self.spend(len(new.content))
-            self.effects[-1].new_layout = self._layouts[new.version] = Layout.of(new.content)
+            self.effects[-1].new_layout = self._layouts[new.version] = self._new_layout(new.content)
         return new
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
@@ -341,6 +355,10 @@ class Changes:
         """Return the layout of a file without going through its pieces. If there is none, the file wastes nothing."""
         layout = self._layouts.get(file.version) or self._state.table.layouts.get(name)
         return layout if layout is not None and layout.content is file.content else None
+
+    def _new_layout(self, content: Content) -> Layout:
+        self._state.meter.charge(STEPS_PER_PIECE * len(pieces_of(content)))
+        return Layout.of(content)
 
     def _layout_of(self, name: Name, file: File) -> Layout:
         return self._known_layout(name, file) or Layout.of(file.content)

@@ -50,7 +50,7 @@ def worst_window(layout: Layout) -> int | None:
         size = len(piece)
         if isinstance(piece, bytes):
             waste_bytes = 0 if start + size == layout.size else size + _PIECE_BYTES
-        elif size < (blob_id := piece.blob.id).size:
+        elif size < (blob_id := piece.blob.id).size and blob_id in layout.partly_used:
             waste_bytes = max(size * blob_id.size // layout.partly_used[blob_id] - size, 0) + _PIECE_BYTES
         elif size < PIECE_BYTES and start + size < layout.size:
             waste_bytes = _PIECE_BYTES

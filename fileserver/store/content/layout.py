@@ -28,13 +28,20 @@ from fileserver.model.contents import (
     Rope,
     content_of,
     join_all,
+    join_contents,
+    lengths_of,
     loaded_pieces,
+    partial_extents,
     pieces_of,
     size_of,
     slice_of,
 )
 
 Seal: TypeAlias = Callable[[Sequence[bytes]], Iterable[Extent]]
+LONG_ROPE_PIECES: Final = 64
+"""A file with more pieces always has a layout, so that no request has to go through all of them."""
+STEPS_PER_PIECE: Final = 6
+"""What `Layout.of` costs."""
 
 
 class Layout(NamedTuple):
@@ -107,20 +114,28 @@ class Layout(NamedTuple):
             pieces += seal(loaded_pieces(run)) if kind is bytes and size_of(run) > PIECE_BYTES else run
         return self.with_pieces(first, last, tuple(pieces))
 
+    def appended(self, content: Content, seal: Callable[[Content], Content]) -> Layout:
+        """Add content, and seal the result. Without enclosed bytes, only the last two pieces can affect that."""
+        count = len(self.pieces)
+        first = 0 if self.enclosed_bytes else max(count - 2, 0)
+        return self.with_pieces(first, count, pieces_of(seal(join_contents(self.pieces[first:], content))))
+
     def with_pieces(self, first: int, last: int, new: Rope) -> Layout:
         """Replace a range of pieces, by equally many bytes unless they are the last."""
         pieces, old = [*self.pieces], self.pieces[first:last]
         pieces[first:last] = new
         starts = self.starts[:]
-        starts[first : last + 1] = array("q", accumulate(map(len, new), initial=starts[first]))
+        starts[first : last + 1] = array("q", accumulate(lengths_of(new), initial=starts[first]))
         partly_used, spare_bytes = self.partly_used.copy(), self.spare_bytes
         for sign, some in ((-1, old), (1, new)):
-            for piece in some:
-                if type(piece) is Extent and (length := piece.end - piece.start) < (blob_id := piece.blob.id).size:
-                    before = partly_used.pop(blob_id, 0)
-                    if after := before + sign * length:
-                        partly_used[blob_id] = after
-                    spare_bytes += blob_id.size * (bool(after) - bool(before)) - sign * length
+            used: dict[BlobId, int] = {}
+            for extent in partial_extents(some):
+                used[extent.blob.id] = used.get(extent.blob.id, 0) + extent.end - extent.start
+            for blob_id, length in used.items():
+                before = partly_used.pop(blob_id, 0)
+                if after := before + sign * length:
+                    partly_used[blob_id] = after
+                spare_bytes += blob_id.size * (bool(after) - bool(before)) - sign * length
         loose_bytes = self.loose_bytes + _loose_bytes(new) - _loose_bytes(old)
         return Layout(content_of(pieces), starts, partly_used, spare_bytes, loose_bytes)
 

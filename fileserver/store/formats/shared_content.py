@@ -2,21 +2,24 @@
 
 Copying a file takes no memory. Without this, it could make a snapshot that no server has the memory to load. So the
 writer and the reader both number the large loose pieces in order, and a piece that comes again is replaced by its
-number. Long ropes are numbered in the same way.
+number. Long ropes are numbered in the same way. Since cluster version 4, a rope can also repeat a *stretch* of an
+earlier one, as patched copies and the versions of a patched file do.
 
 An extent is an array of its blob's number, size and checksum. Its start and end follow unless it is the whole blob.
-Most large files, such as photos, are *plain*: they consist of a few whole blobs. These are in columns, because
-a chunk for each would take most of the time.
+A hole is its length, negated. Most large files, such as photos, are *plain*: they consist of a few whole blobs. These
+are in columns, because a chunk for each would take most of the time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from array import array
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import chain, islice, repeat
-from typing import Any, Final
+from itertools import chain, compress, islice, repeat
+from operator import ne
+from typing import Any, Final, NamedTuple
 
-from fileserver.model.blobs import Blob, BlobId, Extent, is_blob
+from fileserver.model.blobs import LONGEST_HOLE, ZEROS, Blob, BlobId, Extent, is_blob
 from fileserver.model.contents import PIECE_BYTES, Piece, Rope
 from fileserver.model.files import Attributes
 from fileserver.store.content.blob_table import Sealer
@@ -29,13 +32,29 @@ SHARED_PIECES_MIN: Final = 4
 """A rope with fewer pieces takes about as much memory as the rest of a file."""
 _SHARED_EXTENTS_MIN: Final = 16
 """The first extents of each rope aren't worth looking up."""
+_STRETCH_PIECES_MIN: Final = 4
+_PIECES_AT_ONCE: Final = 128
+_PLACES_PER_ROPE: Final = 1 << 32
 _as_blob_id: Final = partial(tuple.__new__, BlobId)
+
+
+class Stretch(NamedTuple):
+    """Consecutive pieces of an earlier rope."""
+
+    rope: int
+    start: int
+    end: int
 
 
 class PieceWriter:
     """Numbers the pieces and ropes that are written."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, with_stretches: bool = False) -> None:
+        self._with_stretches: Final = with_stretches
+        self._ropes: Final[dict[int, array[int]]] = {}
+        """The ids of each rope's pieces. The pieces themselves would keep their blobs alive."""
+        self._places: Final[dict[int, int]] = {}
+        """By a piece's id, the last rope that has it and its place there, packed into one number."""
         self._numbers: Final[dict[int, int]] = {}
         """By id. All pieces existed when the snapshot began, so no two have the same, even if one is freed since."""
         self._rope_numbers: Final[dict[int, int]] = {}
@@ -54,7 +73,8 @@ class PieceWriter:
     def is_plain(self, rope: Rope) -> bool:
         """Return whether a rope goes into the columns of `encode_plain`."""
         return len(rope) < SHARED_PIECES_MIN and all(
-            type(piece) is Extent and piece.end - piece.start == piece.blob.id.size for piece in rope
+            type(piece) is Extent and piece.end - piece.start == piece.blob.id.size and piece.blob is not ZEROS
+            for piece in rope
         )
 
     def earlier_rope(self, rope: Rope) -> int | None:
@@ -64,6 +84,38 @@ class PieceWriter:
         count = len(self._rope_numbers)
         number = self._rope_numbers.setdefault(id(rope), count)
         return number if number < count else None
+
+    def divide(self, rope: Rope) -> Iterator[Stretch | list[Piece]]:
+        """Yield a new rope in parts that each fit into a chunk. Call `earlier_rope` first."""
+        is_searched = self._with_stretches and len(rope) > _SHARED_EXTENTS_MIN
+        ids = array("Q", map(id, rope) if is_searched else ())
+        new: list[Piece] = []
+        place = loose = 0
+        while place < len(rope):
+            stretch = self._stretch_at(ids, place) if is_searched and ids[place] in self._places else None
+            if new and (stretch or loose == 2 or len(new) == _PIECES_AT_ONCE):
+                yield new
+                new, loose = [], 0
+            if stretch:
+                yield stretch
+                place += stretch.end - stretch.start
+            else:
+                new.append(rope[place])
+                loose += type(rope[place]) is bytes
+                place += 1
+        if new:
+            yield new
+        if is_searched:
+            number = self._rope_numbers[id(rope)]
+            self._ropes[number], first = ids, number * _PLACES_PER_ROPE
+            # Backwards, because the first place of a repeated piece begins the longest stretch.
+            self._places.update(zip(reversed(ids), reversed(range(first, first + len(ids))), strict=True))
+
+    def _stretch_at(self, ids: array[int], place: int) -> Stretch | None:
+        number, start = divmod(self._places[ids[place]], _PLACES_PER_ROPE)
+        ours, theirs = memoryview(ids)[place:], memoryview(self._ropes[number])[start:]
+        length = next(compress(range(len(ours)), map(ne, ours, theirs)), min(len(ours), len(theirs)))
+        return Stretch(number, start, start + length) if length >= _STRETCH_PIECES_MIN else None
 
     def _number(self, piece: bytes) -> bytes | int:
         count = len(self._numbers)
@@ -77,7 +129,9 @@ def encode_plain(ropes: Sequence[Sequence[Extent]]) -> tuple[bytes | int, ...]:
     return bytes(map(len, ropes)), *map(pack_numbers, zip(*ids, strict=True))
 
 
-def _fields_of(extent: Extent) -> tuple[int, ...]:
+def _fields_of(extent: Extent) -> tuple[int, ...] | int:
+    if extent.blob is ZEROS:
+        return -len(extent)
     blob_id = extent.blob.id
     return (*blob_id,) if len(extent) == blob_id.size else (*blob_id, extent.start, extent.end)
 
@@ -91,6 +145,7 @@ class PieceReader:
         """All that the snapshot has named so far."""
         self._sealer: Final = sealer
         self._pieces: Final[list[bytes]] = []
+        self._short_pieces: Final[dict[bytes, bytes]] = {}
         self._ropes: Final[list[Rope]] = []
         self._extents: Final[dict[tuple[BlobId, int, int], Extent]] = {}
         self._attributes: Final[dict[Attributes, Attributes]] = {}
@@ -120,9 +175,19 @@ class PieceReader:
         for piece in self.decode(fields):
             if type(piece) is list:
                 piece = self._extent(piece)
+            elif type(piece) is int and -piece <= len(LONGEST_HOLE):
+                piece = LONGEST_HOLE[:-piece]
             elif type(piece) is not bytes or not 0 < len(piece) <= PIECE_BYTES:
                 raise ValueError(f"a piece is not a byte string of 1 to {PIECE_BYTES} bytes")
+            elif len(piece) < SHARED_BYTES_MIN and self._rope:  # Patched copies share these, without numbers.
+                piece = self._short_pieces.setdefault(piece, piece)
             self._rope.append(piece)
+
+    def repeat_stretch(self, number: int, start: int, end: int) -> None:
+        """Add pieces of an earlier rope to the next one."""
+        if not start < end <= len(self._ropes[number]):
+            raise ValueError(f"rope {number} has no pieces from {start} to {end}")
+        self._rope += self._ropes[number][start:end]
 
     def repeat_rope(self, number: int) -> None:
         """Let an earlier rope be the next one."""

@@ -27,6 +27,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, as_file, unfold_origin, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
+from fileserver.model.versions import VERSION_4
 from fileserver.store.formats.attribute_columns import usual_attributes
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
@@ -63,6 +64,7 @@ from fileserver.store.formats.snapshot_chunks import (
     ROWS,
     RULES,
     STAGING,
+    STRETCH,
     TO_REWRITE,
     USERS,
     BadSnapshot,
@@ -125,7 +127,7 @@ class StoreSnapshot:
         self._purged_blobs = state.sealer.table.purged.copy()
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
-        self._writer = PieceWriter()
+        self._writer = PieceWriter(with_stretches=state.cluster_version >= VERSION_4)
         self._chunks = self._all_chunks()
 
     def __iter__(self) -> Iterator[bytes]:
@@ -333,6 +335,10 @@ class StoreRestore:
         require_numbers(*fields)
         self._reader.repeat_rope(*fields)
 
+    def _read_stretch(self, fields: list[Any]) -> None:
+        require_numbers(*fields)
+        self._reader.repeat_stretch(*fields)
+
     def _read_staging(self, fields: list[Any]) -> None:
         (session, staging, size, *deadline), pieces = fields, self._reader.take_rope()
         if set(map(type, fields)) != {int} or size_of(pieces) != size or self._state.table.files:
@@ -472,6 +478,7 @@ class StoreRestore:
         PIECES: _read_pieces,
         PLAIN: _read_plain,
         ROPE: _read_rope,
+        STRETCH: _read_stretch,
         BLOBS: _read_blobs,
         STAGING: _read_staging,
         RESERVED: _read_reserved,

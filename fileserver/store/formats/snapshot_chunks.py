@@ -8,6 +8,7 @@ Theory of operation
                     stagings, number of clients; during an import also the backup's name and the time it began
     ``PIECES``      pieces of long content; they belong to the next file, staging or part
     ``ROPE``        the number of earlier long content, instead of its pieces
+    ``STRETCH``     the number of earlier long content, and a range of its pieces; since cluster version 4
     ``PLAIN``       for the files of the next chunk whose content is `IN_PLAIN`: how many blobs each has (a byte
                     each), and the numbers, sizes and checksums of these blobs (columns); since cluster version 3
     ``BLOBS``       the number of the next blob, and the limit of the history in bytes; since cluster version 2
@@ -56,7 +57,7 @@ from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes,
 from fileserver.model.multipart import MultipartUpload
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
-from fileserver.store.formats.shared_content import PieceReader, PieceWriter
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter, Stretch
 from fileserver.store.tables.clients import LastChange
 from fileserver.store.tables.users import UserTable
 
@@ -93,6 +94,7 @@ LEASES: Final = 40
 CLAIMS: Final = 41
 ERASED: Final = 71
 TO_REWRITE: Final = 72
+STRETCH: Final = 64
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2
@@ -105,7 +107,6 @@ FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 8 + 5
 """The most that a file takes in a chunk besides its name and content."""
 _ATTRIBUTES_PER_CHUNK: Final = 256
 _ATTRIBUTE_BYTES_PER_CHUNK: Final = PIECE_BYTES // 2
-_PIECES_PER_CHUNK: Final = 128
 _USER_OVERHEAD_BYTES: Final = 100
 _QUOTAS_PER_CHUNK: Final = 256
 
@@ -210,12 +211,8 @@ def piece_chunks(pieces: Rope, writer: PieceWriter) -> Iterator[bytes]:
     if (number := writer.earlier_rope(pieces)) is not None:
         yield cbor2.dumps((ROPE, number))
         return
-    start = loose = 0
-    for end, piece in enumerate(pieces, 1):
-        loose += isinstance(piece, bytes)
-        if loose == 2 or end in (start + _PIECES_PER_CHUNK, len(pieces)):
-            yield cbor2.dumps((PIECES, *writer.encode_rope(pieces[start:end])))
-            start, loose = end, 0
+    for part in writer.divide(pieces):
+        yield cbor2.dumps((STRETCH, *part) if isinstance(part, Stretch) else (PIECES, *writer.encode_rope(part)))
 
 
 def multipart_chunks(upload: MultipartUpload, writer: PieceWriter) -> Iterator[bytes]:

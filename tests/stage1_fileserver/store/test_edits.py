@@ -132,11 +132,13 @@ def test_a_refused_transaction_leaves_no_trace():
     assert (content_of_file(store, NAME), store.table.unused) == (content, {NAME: PAGE})
 
 
-def test_zeros_take_next_to_no_room():
-    store, _ = store_with(5)
+@pytest.mark.parametrize(("cluster_version", "stored_bytes"), [(3, PIECE_BYTES + BLOB_BYTES_MAX), (4, 0)])
+def test_zeros_take_next_to_no_room(cluster_version, stored_bytes):
+    store = new_store(cluster_version=cluster_version)
+    run(store, write(NAME, b"hello"))
     run(store, together(truncate(MIB), truncate(2 * MIB + 1), truncate(ZEROS_MAX, size_max=ZEROS_MAX)))
     file = store.lookup(NAME)
-    assert (file.size, blob_bytes(file.content)) == (ZEROS_MAX, PIECE_BYTES + BLOB_BYTES_MAX)
+    assert (file.size, blob_bytes(file.content)) == (ZEROS_MAX, stored_bytes)
     assert joined(store.table.slice(NAME, file.content, 5, 3 * MIB)) == bytes(3 * MIB - 5)
 
 

@@ -10,8 +10,8 @@ from itertools import chain
 from math import inf
 
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.model.blobs import Blob, BlobId, BlobIds
-from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
+from fileserver.model.blobs import Blob, BlobId, BlobIds, Extent
+from fileserver.model.contents import Content, bytes_of, extents_of, is_hole, pieces_of, size_of, unused_bytes
 from fileserver.model.files import NO_FILE, File
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import EDITED, KEPT, Row
@@ -32,7 +32,10 @@ class BlobBytes(dict[BlobId, bytes]):
     def of(self, content: Content) -> bytes:
         """Return content in one piece, whether or not its server has it in memory."""
         pieces = pieces_of(content)
-        return b"".join([it if isinstance(it, bytes) else self[it.blob.id][it.start : it.end] for it in pieces])
+        return b"".join([it if isinstance(it, bytes) else self._of_extent(it) for it in pieces])
+
+    def _of_extent(self, extent: Extent) -> bytes:
+        return bytes(len(extent)) if is_hole(extent) else self[extent.blob.id][extent.start : extent.end]
 
 
 def by_id(content: Content) -> object:

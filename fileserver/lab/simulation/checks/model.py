@@ -57,6 +57,7 @@ from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 from fileserver.store.formats.batches import decode_batch
 
 Outcome: TypeAlias = int | Error | Aborted
@@ -560,7 +561,9 @@ class FilesModel:
         attributes = _merged(_after_edit(old.attributes), command.attributes)
         new = FileState(0, 0, content, old.deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
         if content and (
-            max(len(old.content), len(content)) > PIECE_BYTES or old.content.startswith((*self.assembled,))
+            max(len(old.content), len(content)) > PIECE_BYTES
+            or offset - len(old.content) > LOOSE_ZEROS_MAX
+            or old.content.startswith((*self.assembled,))
         ):
             self.assembled.add(content)
         if data and offset == len(old.content):

@@ -37,7 +37,7 @@ from fileserver.model.files import (
     size_in,
 )
 from fileserver.model.quotas import Quota
-from fileserver.store.content.layout import Layout
+from fileserver.store.content.layout import LONG_ROPE_PIECES, Layout
 from fileserver.store.tables.files.path_index import PathIndex
 from fileserver.store.tables.files.sorted_names import SortedNames
 from fileserver.store.tables.files.views import PathView, StoreView
@@ -121,7 +121,7 @@ class FileTable:
     unused: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
     layouts: dict[Name, Layout] = attrs.field(factory=dict, init=False)
-    """Those of the files that have unused or enclosed bytes."""
+    """Those of the files that have unused or enclosed bytes, or many pieces."""
     reshaped: dict[Name, None] = attrs.field(factory=dict, init=False)
     """The names whose layouts have changed. It isn't replicated: the compactor removes what it has looked at."""
     _loaded_layouts: dict[int, Layout] = attrs.field(factory=dict, init=False)
@@ -229,6 +229,8 @@ class FileTable:
             self.rope_bytes += enclosed_bytes
         else:
             self.reshaped.pop(name, None)
+            if layout is not None and len(layout.pieces) > LONG_ROPE_PIECES:
+                self.layouts[name] = layout
 
     def slice(self, name: Name, content: Content, start: int, end: int) -> Content:
         """Return some bytes of any version of a file, without searching all pieces of a patched current one."""
