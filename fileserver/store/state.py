@@ -47,7 +47,9 @@ class State:
     dates: DateTable = attrs.field(factory=DateTable, init=False, repr=False)
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
     kept: VersionTable = attrs.field(
-        default=attrs.Factory(lambda self: VersionTable(self.table.quotas), takes_self=True), init=False, repr=False
+        default=attrs.Factory(lambda self: VersionTable(self.table.quotas, self.meter), takes_self=True),
+        init=False,
+        repr=False,
     )
     on_rules_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Called whenever a rule may have been added, changed or removed, before any client can see that."""

@@ -21,7 +21,16 @@ from typing import Final
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, LONGEST_HOLE, Extent
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX
-from fileserver.model.contents import PIECE_BYTES, Content, is_hole, join_all, join_contents, pieces_of, size_of
+from fileserver.model.contents import (
+    PIECE_BYTES,
+    Content,
+    is_hole,
+    join_all,
+    join_contents,
+    pieces_of,
+    size_of,
+    slice_of,
+)
 from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, NOT_FOUND, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import (
@@ -289,13 +298,22 @@ class Changes:
 
     # Kept versions
 
-    def read_version(self, name: Name, version: int) -> File | None:
+    def read_version(self, name: Name, version: int, *, with_content: bool = True) -> File | None:
         """Return a current or kept version of a file that the author may read."""
         file = self.read(name)
         if file is not None and file.version == version:
             return file
         # Of a public file, only the current version is public.
-        return Past(self._state).version(name, version) if name.startswith(self.rights.read) else None
+        if not name.startswith(self.rights.read):
+            return None
+        return Past(self._state).version(name, version, with_content=with_content)
+
+    def read_range(self, name: Name, file: File, start: int, end: int) -> Content:
+        """Return some bytes of what `read` or `read_version` has returned."""
+        if self._state.cluster_version >= VERSION_4:
+            return Past(self._state).range_of(name, file, max(start, 0), max(start, end, 0))
+        # Rebuilding only a range can give other pieces, and so other blobs than on a server of release 0.4.0.
+        return slice_of(file.content or (self.read_version(name, file.version) or file).content, start, end)
 
     def update_version(self, name: Name, version: int, attributes: Attributes) -> None:
         """Change the attributes of a current or kept version, which must exist. This has no place in a transaction."""

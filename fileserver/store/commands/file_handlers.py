@@ -146,7 +146,7 @@ def check_identity(command: commands.CheckIdentity, changes: Changes) -> None:
 
 def check_tags(command: commands.CheckTags, changes: Changes) -> None:
     """Refuse if a version has other tags."""
-    file = require_version(changes.read_version(command.name, command.version), ANY_VERSION)
+    file = require_version(changes.read_version(command.name, command.version, with_content=False), ANY_VERSION)
     if tags_checksum(file.attributes) != command.checksum:
         raise Refused(WrongVersion(file.version))
 
@@ -155,7 +155,7 @@ def set_tags(command: commands.SetTags, changes: Changes) -> int:
     """Replace the tags of a version."""
     file = changes.open(command.name)
     if command.version != ANY_VERSION:
-        file = changes.read_version(command.name, command.version)
+        file = changes.read_version(command.name, command.version, with_content=False)
     file = require_version(file, ANY_VERSION)
     try:
         attributes = with_tags(parameters(command.content).decode(), file.attributes)

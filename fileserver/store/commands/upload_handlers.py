@@ -8,7 +8,7 @@ from typing import Final
 
 from fileserver.model import commands
 from fileserver.model.blobs import is_blob
-from fileserver.model.contents import Content, join_all, slice_of
+from fileserver.model.contents import Content, join_all
 from fileserver.model.errors import STAGING_LOST, TOO_LARGE, Invalid, Reason
 from fileserver.model.files import attributes_bytes
 from fileserver.model.multipart import PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX, MultipartUpload
@@ -36,13 +36,14 @@ def put_part(
 
 def copy_part(command: commands.CopyPart, changes: Changes) -> int:
     """Make a part from a current or kept version."""
-    source = changes.read_version(command.name, command.if_version)
+    source = changes.read_version(command.name, command.if_version, with_content=False)
     if source is not None:  # A kept version that was made current again is found by its id as well.
         source = source._replace(version=command.if_version)
     source = source or changes.read(command.name)
     upload = changes.open_upload(command.target, command.upload)
-    content = require_version(source, command.if_version).content
-    return put_part(command, upload, slice_of(content, command.start, command.start + command.length), changes)
+    file = require_version(source, command.if_version)
+    content = changes.read_range(command.name, file, command.start, command.start + command.length)
+    return put_part(command, upload, content, changes)
 
 
 def complete_upload(command: commands.CompleteUpload, changes: Changes) -> int:

@@ -7,18 +7,27 @@ their bytes. Its first piece is loose and has all of these numbers, because appl
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
-from itertools import chain, pairwise
-from operator import itemgetter
+from collections.abc import Iterable
+from itertools import accumulate, chain, pairwise
 from struct import Struct
 from typing import Final, TypeAlias
 
-from fileserver.model.contents import Content, join_all, pieces_of, size_of
+from fileserver.model.contents import Content, join_all, lengths_of, pieces_of, size_of, slice_of
 from fileserver.store.content.layout import Layout
+from fileserver.store.meter import Meter
 
 Range: TypeAlias = tuple[int, int]
 _COUNT: Final = Struct("<I")
 _RANGE: Final = Struct("<QQ")
+_Found: TypeAlias = tuple[int, list[Range]]
+"""Ranges of a version, after how much later they begin in the content that has them."""
+_BEYOND_ALL: Final = 1 << 64
+_PIECES_PER_RANGE: Final = 8
+_STEPS_PER_RECORD: Final = 6
+_STEPS_PER_RANGE: Final = 8
+_STEPS_PER_PART: Final = 25
+_STEPS_PER_PIECE: Final = 8
+_BYTES_PER_STEP: Final = 256
 
 
 def undo_record(old: Layout, changed: Iterable[Range]) -> Content | None:
@@ -40,6 +49,13 @@ def ranges_in(record: Content) -> list[Range]:
     return [*_RANGE.iter_unpack(head[_COUNT.size : _head_bytes(head)])]
 
 
+def head_bytes(record: Content) -> int:
+    """Return the length of the numbers with which a valid record begins."""
+    head = pieces_of(record)[0]
+    assert isinstance(head, bytes), "see the module's docstring"
+    return _head_bytes(head)
+
+
 def _head_bytes(head: bytes) -> int:
     return _COUNT.size + _RANGE.size * int.from_bytes(head[: _COUNT.size], "little")
 
@@ -59,24 +75,55 @@ def needed_bytes(record: Content, size: int) -> int:
     return next((start for start, end in ranges_in(record) if end == size), size)
 
 
-def rebuilt(size: int, records: Sequence[Content], latest: Content) -> Content:
-    """Return a version, given its record or the next one, all that follow it, and then some whole content."""
-    bounds: list[int] = []
-    parts: list[tuple[int, Content]] = []
+def weight_of(record: Content) -> int:
+    """Return about how many ranges a record adds to the work of `rebuilt`."""
+    return head_bytes(record) // _RANGE.size + len(pieces_of(record)) // _PIECES_PER_RANGE
 
-    def take(source: Layout, at: int, start: int, end: int) -> None:
-        # The oldest record that has a byte has it as it was.
-        for low, high in _cover(bounds, start, min(end, size)):
-            parts.append((low, source.slice(at + low - start, at + high - start)))
 
+def rebuilt(start: int, end: int, records: Iterable[Content], latest: Content, meter: Meter) -> Content:
+    """Return a range of a version, given its record or the next one, all that follow it, and then whole content."""
+    bounds = [-1, start, end, _BEYOND_ALL]  # What isn't wanted counts as found.
+    parts: dict[int, Content] = {}
+    heads: set[bytes] = set()
+    steps = 0
     for record in records:
-        source, ranges = Layout.of(record), ranges_in(record)
-        at = _COUNT.size + _RANGE.size * len(ranges)
-        for start, end in ranges:
-            take(source, at, start, end)
-            at += end - start
-    take(Layout.of(latest), 0, 0, size)
-    return join_all(content for _, content in sorted(parts, key=itemgetter(0)))
+        first: bytes = record if type(record) is bytes else record[0]  # type: ignore[assignment]
+        at = _COUNT.size + _RANGE.size * _COUNT.unpack_from(first)[0]
+        steps += _STEPS_PER_RECORD
+        # The oldest record that has a byte has it as it was, so a record with the same ranges adds nothing.
+        if (head := first[_COUNT.size : at]) in heads:
+            continue
+        heads.add(head)
+        found: list[_Found] = []
+        for low, high in _RANGE.iter_unpack(head):
+            place = bisect_right(bounds, low)
+            if not place % 2 or bounds[place] < high:
+                found.append((at - low, _cover(bounds, low, high)))
+            at += high - low
+        steps += _STEPS_PER_RANGE * len(head) // _RANGE.size + (_take(record, found, parts) if found else 0)
+        if len(bounds) == 2:
+            break
+    else:
+        steps += _take(latest, [(0, _cover(bounds, start, end))], parts)
+    content = join_all(map(parts.__getitem__, sorted(parts)))
+    copied_bytes = sum([len(piece) for piece in pieces_of(content) if type(piece) is bytes])
+    meter.charge(steps + _STEPS_PER_PART * len(parts) + copied_bytes // _BYTES_PER_STEP, copied_bytes)
+    return content
+
+
+def _take(source: Content, found: list[_Found], parts: dict[int, Content]) -> int:
+    """Add ranges of a source to the parts of a version, by offset. Return the steps spent on the source's pieces."""
+    pieces = pieces_of(source)
+    starts = [0, *accumulate(lengths_of(pieces))]
+    for shift, ranges in found:
+        for low, high in ranges:
+            first, last = bisect_right(starts, low + shift) - 1, bisect_left(starts, high + shift)
+            at = shift - starts[first]
+            if last == first + 1:
+                parts[low] = (pieces[first][low + at : high + at],)
+            else:
+                parts[low] = slice_of(pieces[first:last], low + at, high + at)
+    return _STEPS_PER_PIECE * len(pieces)
 
 
 def _cover(bounds: list[int], start: int, end: int) -> list[Range]:
@@ -84,6 +131,9 @@ def _cover(bounds: list[int], start: int, end: int) -> list[Range]:
     if start >= end:
         return []
     first, last = bisect_left(bounds, start), bisect_right(bounds, end)
+    if first == last and not first % 2:  # Most ranges touch no other.
+        bounds[first:first] = start, end
+        return [(start, end)]
     opening, closing = [] if first % 2 else [start], [] if last % 2 else [end]
     edges = opening + bounds[first:last] + closing
     bounds[first:last] = opening + closing

@@ -10,6 +10,7 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.contents import Content
 from fileserver.model.errors import Gone, Invalid, Reason
 from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
@@ -95,9 +96,9 @@ class Past:
                 unknown.append(name)
         yield Unknown(tuple(unknown), tuple(outermost))
 
-    def file(self, name: Name, at: int) -> File | Gone | None:
+    def file(self, name: Name, at: int, *, with_content: bool = True) -> File | Gone | None:
         """Return a file as it was at a version; None if it didn't exist."""
-        return self._known_file(name, at) or self.unknown((name,), at, is_prefix=False)
+        return self._known_file(name, at, with_content=with_content) or self.unknown((name,), at, is_prefix=False)
 
     def _known_file(self, name: Name, at: int, *, with_content: bool = True) -> File | None:
         kept, current = self._state.kept, self._state.table.get(name)
@@ -169,8 +170,12 @@ class Past:
             names |= dict.fromkeys(leaf.names_changed_after(at))
             if len(names) > names_max:
                 return None
-        pairs = ((name, self._known_file(name, at)) for name in names)
-        return [(name, file) for name, file in pairs if not is_same(file, self._state.table.get(name))]
+        files = []
+        for name in names:
+            self._state.meter.check_budget()
+            if not is_same(file := self._known_file(name, at), self._state.table.get(name)):
+                files.append((name, file))
+        return files
 
     def changes_up_to(self, prefixes: Iterable[Name], limit: int, *, is_date: bool) -> Iterator[Instant]:
         """Search in steps for the last change under these prefixes up to a version or a date."""
@@ -179,8 +184,8 @@ class Past:
         while some := [*islice(leaves, _LEAVES_AT_ONCE)]:
             yield max(leaf.last_change(limit, is_date=is_date) for leaf in some)
 
-    def version(self, name: Name, version: int) -> File | None:
-        """Return a current or kept version."""
+    def version(self, name: Name, version: int, *, with_content: bool = True) -> File | None:
+        """Return a current or kept version. Rebuilding the content of a patched one can take tens of milliseconds."""
         current = self._state.table.get(name)
         if current is not None and current.version == version:
             return current
@@ -188,8 +193,14 @@ class Past:
         if row is None or row.flags & TOMBSTONE:
             return None
         if row.flags & KEPT:
-            return self._state.kept.file_of(row)
+            return self._state.kept.file_of(row) if with_content else row.file()
         return current if current is not None and current.version == row.version else None
+
+    def range_of(self, name: Name, file: File, start: int, end: int) -> Content:
+        """Return some bytes of any version. A kept version may have been looked up without its content."""
+        if not file.content and (row := self._state.kept.find(name, file.version)):
+            return self._state.kept.range_of(row, start, min(end, file.size))
+        return self._state.table.slice(name, file.content, start, end)
 
 
 def is_same(left: File | None, right: File | None) -> bool:

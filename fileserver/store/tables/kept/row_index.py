@@ -229,6 +229,16 @@ class RowIndex:
         order = _order(name)
         return self._rows((*order, first), (*order, last + 1), mask, reverse)
 
+    def contents_of(self, name: Name, first: int, last: int, mask: int) -> tuple[list[Content], int]:
+        """Return only the content of `rows_of`, which is much faster, and how many rows were searched."""
+        order, searched = _order(name), 0
+        contents: list[Content] = []
+        for leaf, start, end in self._between((*order, first), (*order, last + 1)):
+            if 1 in (selected := leaf.flags[start:end].translate(_selector(mask))):
+                contents += compress(leaf.contents[start:end], selected)
+            searched += end - start
+        return contents, searched
+
     def next_of(self, name: Name, first: int = 0, mask: int = ANY_ROW) -> Row | None:
         """Return the first of `rows_of`, if any."""
         low, start = self._locate((path_of(name), name, first))

@@ -32,7 +32,10 @@ from fileserver.model.contents import Content, memory_of, pieces_of, size_of, sl
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
+from fileserver.store.content.layout import STEPS_PER_PIECE
 from fileserver.store.content.undo import rebuilt
+from fileserver.store.meter import Meter
+from fileserver.store.tables.kept.chains import Chains
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, TOMBSTONE, Row, as_row
 from fileserver.store.tables.kept.row_index import RowIndex
@@ -43,7 +46,10 @@ _KEEPING: Final = RuleState.KEEPING
 """Looking up a member of an enum takes as long as two calls."""
 _WITHOUT_CONTENT: Final = bytes(flags for flags in range(256) if not flags & HAS_CONTENT)
 RECORDS_MAX: Final = 4096
-"""The most undo records in a row. Reading the oldest of these versions goes through all, in some tens of ms."""
+"""The most undo records in a row. Reading the oldest of these versions goes through all."""
+RANGES_MAX: Final = 8192
+"""Since cluster version 4, records in a row also end at this many ranges, so that a revert fits into one budget."""
+_ROWS_PER_STEP: Final = 4
 
 
 class Change(NamedTuple):
@@ -87,6 +93,7 @@ class VersionTable:
     """The rules and rows of one store. The attributes are for reading only."""
 
     _quotas: QuotaTable
+    _meter: Meter
     rules: RuleTable = attrs.field(factory=RuleTable, init=False)
     index: RowIndex = attrs.field(factory=RowIndex, init=False)
     rows: int = attrs.field(default=0, init=False)
@@ -98,6 +105,7 @@ class VersionTable:
     digest: int = attrs.field(default=0, init=False)
     removed: int = attrs.field(default=0, init=False)
     """How many rows this server has removed since it loaded the store."""
+    _chains: Chains = attrs.field(factory=Chains, init=False)
     _renamed: RenamedVersions = attrs.field(factory=RenamedVersions, init=False)
 
     # Reading
@@ -109,20 +117,27 @@ class VersionTable:
 
     def file_of(self, row: Row) -> File:
         """Return a kept version with its content. It never expires."""
-        content = row.content
-        if not row.flags & HAS_CONTENT:
-            holder = self.index.next_of(row.name, row.id, HAS_CONTENT)
-            assert holder is not None, "see the invariants"
-            if records := [each.content for each in self.index.rows_of(row.name, row.id, holder.id, EDITED)]:
-                content = rebuilt(row.size, records, holder.content)
-            else:
-                content = slice_from_end(holder.content, holder.size, 0, row.size)
-        return row.file(content)
+        return row.file(row.content if row.flags & HAS_CONTENT else self.range_of(row, 0, row.size))
+
+    def range_of(self, row: Row, start: int, end: int) -> Content:
+        """Return the bytes of a kept version from ``start`` to ``end``, as far as it has them."""
+        if start >= (end := min(end, row.size)):
+            return b""
+        holder = self.index.next_of(row.name, row.id, HAS_CONTENT)
+        assert holder is not None, "see the invariants"
+        records, searched = self.index.contents_of(row.name, row.id, holder.id, EDITED)
+        self._meter.charge(searched // _ROWS_PER_STEP)
+        if records:
+            return rebuilt(start, end, records, holder.content, self._meter)
+        self._meter.charge(STEPS_PER_PIECE * len(pieces_of(holder.content)))
+        return slice_from_end(holder.content, holder.size, start, end)
 
     def takes_record(self, name: Name) -> bool:
         """Return whether the next version of a file to be kept may be an undo record, and needn't be whole."""
         earlier = self.index.last_flags(name, RECORDS_MAX + 1)[:-1]
-        return len(earlier) < RECORDS_MAX or bool(earlier.translate(None, _WITHOUT_CONTENT))
+        if len(earlier) >= RECORDS_MAX and not earlier.translate(None, _WITHOUT_CONTENT):
+            return False
+        return not self._meter.is_enforced or self._chains.weight(name, self.index) < RANGES_MAX
 
     def can_pass_charge(self, name: Name, target: Name) -> bool:
         """Return whether a rename leaves content under the same rule, and within all of its quotas."""
@@ -335,6 +350,8 @@ class VersionTable:
             self._quotas.add(row.name, sign * row.charged_bytes, sign)
             if not row.charged_bytes and row.size and row.flags & HAS_CONTENT:
                 self._renamed.count(row, sign)
+            if row.name in self._chains.by_name:
+                self._chains.count(row, sign)
         elif row.flags & BARE:
             self._quotas.add(row.name, 0, sign)
 
