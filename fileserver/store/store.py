@@ -338,7 +338,7 @@ class Store(State):
         """
         self._finish_migration()
         self.purges.finish(self.history)
-        return StoreSnapshot(self)
+        return StoreSnapshot(self, with_stretches=self.cluster_version >= VERSION_4)
 
     def begin_restore(self) -> StoreRestore:
         """Start to replace this store by a snapshot. The store doesn't change until the restore is finished."""
