@@ -29,7 +29,7 @@ from fileserver.model.answers import (
     Users,
 )
 from fileserver.model.blobs import Extent, Location
-from fileserver.model.contents import Content, pieces_of
+from fileserver.model.contents import Content, is_hole, pieces_of
 from fileserver.model.errors import IMPORTING, LEASE_LOST, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
@@ -113,7 +113,7 @@ class Reader:
             case ReadMany():
                 return self._read_many(caller, query.names)
             case ReadRange():
-                found = self.read(caller, query.name, query.version, "read")
+                found = self.read(caller, query.name, query.version, "read", with_content=False)
                 if not isinstance(found, Contents):
                     return found
                 content = self._range_of(found.file, query)
@@ -159,7 +159,7 @@ class Reader:
             return 0
         version, file, cost = query.version, self._store.lookup(query.name), 0
         if isinstance(version, int) and version and (file is None or file.version != version):
-            if kept := self._past.version(query.name, version):
+            if kept := self._past.version(query.name, version, with_content=False):
                 file = kept
             elif not history.has_content(version):
                 cost = changes // _VERSIONS_SEARCHED_PER_COST
@@ -175,8 +175,10 @@ class Reader:
 
     # Files
 
-    def read(self, caller: Caller, name: Name, version: int | At | None, title: str) -> Contents | Error | None:
-        """Answer a `Read`. ``title`` names the request in the audit log."""
+    def read(
+        self, caller: Caller, name: Name, version: int | At | None, title: str, *, with_content: bool = True
+    ) -> Contents | Error | None:
+        """Answer a `Read`. ``title`` names the request in the audit log. ``with_content`` is for kept versions."""
         store = self._store
         if store.unfinished_import is not None:
             return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
@@ -186,7 +188,7 @@ class Reader:
                 return self._access.deny(caller, title, name)
             file = file and store.buckets.public_view(name, file)
         if version is not None and (file is None or file.version != version):
-            return self._read_past(name, version)
+            return self._read_past(name, version, with_content=with_content)
         if file is None:
             return NOT_FOUND
         if not file.deadline_us:
@@ -198,7 +200,7 @@ class Reader:
         return None
 
     def _describe(self, caller: Caller, name: Name, version: int | At | None) -> Details | Error | None:
-        found = self.read(caller, name, version, "info")
+        found = self.read(caller, name, version, "info", with_content=False)
         if not isinstance(found, Contents):
             return found
         return Details(name, self._dated(name, found.file), found.clock_us)
@@ -228,7 +230,7 @@ class Reader:
         """Complete a version that only the history has. A file from before dates gets the date of the upgrade."""
         if file.modified_us:
             return file
-        is_recent = self._past.version(name, file.version) is None
+        is_recent = self._past.version(name, file.version, with_content=False) is None
         return self._store.history.with_details(name, file) if is_recent else self._store.dated(file)
 
     def _find_version(self, caller: Caller, query: FindVersion) -> FoundVersion | Error | None:
@@ -242,15 +244,21 @@ class Reader:
         return FoundVersion(version._replace(file=self._store.dated(version.file)), self._backend.clock_us())
 
     def _range_of(self, file: File, query: ReadRange | Locate) -> Content:
-        return self._store.table.slice(query.name, file.content, query.start, query.start + query.length)
+        return self._past.range_of(query.name, file, query.start, query.start + query.length)
 
     def _locate(self, caller: Caller, query: Locate) -> Locations | Error | None:
-        found = self.read(caller, query.name, query.version, "read")
+        found = self.read(caller, query.name, query.version, "read", with_content=False)
         if not isinstance(found, Contents):
             return found
         pieces = pieces_of(self._range_of(found.file, query))[:_LOCATED_MAX]
         placed = zip(accumulate(map(len, pieces), initial=query.start), pieces, strict=False)
-        return Locations([Location(at, it.blob.id, it.start, it.end) for at, it in placed if isinstance(it, Extent)])
+        return Locations(
+            [
+                Location(at, it.blob.id, it.start, it.end)
+                for at, it in placed
+                if isinstance(it, Extent) and not is_hole(it)
+            ]
+        )
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
         store = self._store
@@ -294,13 +302,13 @@ class Reader:
 
     # Earlier versions
 
-    def _read_past(self, name: Name, version: int | At) -> Contents | Error:
+    def _read_past(self, name: Name, version: int | At, *, with_content: bool) -> Contents | Error:
         if isinstance(version, At):
             if error := self._past.nonexistent(version.version):
                 return error
-            found = self._past.file(name, version.version)
+            found = self._past.file(name, version.version, with_content=with_content)
             return Contents(found, self._backend.clock_us()) if isinstance(found, File) else found or NOT_FOUND
-        if file := self._past.version(name, version):
+        if file := self._past.version(name, version, with_content=with_content):
             return Contents(file, self._backend.clock_us())
         if self._store.is_purged(name, version):
             return Gone(version + 1)
