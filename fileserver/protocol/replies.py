@@ -7,7 +7,7 @@ of pieces, so that large content is never copied.
 from __future__ import annotations
 
 import json
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from typing import Final, assert_never
 
@@ -233,11 +233,14 @@ def encode_events(page: EventPage, *, with_content: bool) -> Sequence[Piece]:
 
 
 def encode_stream(
-    query: StreamQuery, items: Iterator[StreamItem | Error | None]
+    query: StreamQuery,
+    items: Iterator[StreamItem | Error | None],
+    grow: Callable[[int], Error | None] = lambda _size: None,
 ) -> Generator[Sequence[Piece] | None, None, None]:
     """Yield the bytes to send for each of the ``items``, or None for None, and then the end of the reply.
 
     A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
+    ``grow`` learns the size that has been collected, and returns an error if there is no memory for it.
     """
     is_dump = isinstance(query, Dump)
     with_details = isinstance(query, ListFiles | Dump) and query.with_details
@@ -259,9 +262,13 @@ def encode_stream(
             case FilePage() | EventPage() | VersionPage() | RulePage():
                 collected.append(_lines_of(item, with_details=with_details))
                 collected_bytes += len(collected[-1])
+                error = grow(collected_bytes)
                 if collected_bytes > DIR_BYTES_MAX and (with_details or isinstance(item, VersionPage)):
                     why = f"the listing is larger than {DIR_BYTES_MAX} bytes; get it in parts with "
-                    yield (encode_error(invalid(why + ("dir-page" if with_details else "a count"))),)
+                    error = invalid(why + ("dir-page" if with_details else "a count"))
+                if error is not None:
+                    collected.clear()
+                    yield (encode_error(error),)
                     return
                 yield ()
             case FoundInstant():

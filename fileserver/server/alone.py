@@ -31,6 +31,7 @@ from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import ChangeBatch, QueryBatch
+from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
@@ -213,7 +214,14 @@ async def serve_alone(
     limits = limits or Limits()
     loop = EventLoop(monotonic_us)
     backend = AloneBackend(loop.now_us, loop.wake, max_file_bytes=limits.max_file_bytes)
-    service = Service(backend, loop.now_us, loop.wake, staging_memory_bytes=limits.staging_memory_bytes)
+    service = Service(
+        backend,
+        loop.now_us,
+        loop.wake,
+        staging_memory_bytes=limits.staging_memory_bytes,
+        work_us=processor_us,
+        free_bytes=lambda: backend.memory.free_bytes,
+    )
     clients = ClientLoop(service, listeners, loop, limits)
     host, port = listeners[0].getsockname()[:2]
     with closing(loop):

@@ -49,6 +49,7 @@ from fileserver.server.resources.free_memory import usable_bytes
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.service.access import AccessControl
+from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
@@ -131,7 +132,16 @@ async def serve(
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
         blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
         backend = ClusterBackend(config, node, store, blobs, runtime, _wall_us)
-        service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop, config=config)
+        service = Service(
+            backend,
+            runtime.now_us,
+            loop.wake,
+            access,
+            may_stop=config.allow_stop,
+            config=config,
+            work_us=processor_us,
+            free_bytes=lambda: backend.memory.free_bytes,
+        )
         listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 
         stopped_by_client = trio.Event()

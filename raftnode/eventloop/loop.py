@@ -23,6 +23,7 @@ from raftnode.eventloop.polling import READABLE, Poller, make_poller
 
 SHARE_US: Final = 1_000
 """How long the loop works before it lets Trio's other tasks run."""
+CHECK_US: Final = 5_000
 _READY_MAX: Final = 128
 """How many sockets are served before the node's next turn."""
 
@@ -53,6 +54,8 @@ class EventLoop:
         self.poller: Final[Poller] = make_poller()
         """Client sockets are registered here directly."""
         self.now_us: Final = now_us
+        self.between_turns: Callable[[], None] = _no_turn
+        """Called in a server after each turn that ends at least `CHECK_US` after the last call."""
         self._links: dict[int, Serve] = {}
         self._serve_clients: ServeClients | None = None
         self._is_woken = False
@@ -105,8 +108,11 @@ class EventLoop:
 
     async def _run_blocking(self, turn: Callable[[], None], deadline_us: Callable[[], int], others: OtherTasks) -> None:
         """Wait in the loop's own poller, and let other tasks run only when they have something to do."""
-        shared_us, now_us = 0, self.now_us()
+        shared_us, checked_us, now_us = 0, 0, self.now_us()
         while True:
+            if now_us >= checked_us + CHECK_US:
+                checked_us = now_us
+                self.between_turns()
             due_us = deadline_us()
             if self._is_crowded:
                 # The last turn may have woken clients and servers on this machine, and what they send now shares the

@@ -220,6 +220,7 @@ class ClientLoop:
             own_us = service.scheduler.deadline_us()
             return backend_deadline_us() if own_us is None else min(own_us, backend_deadline_us())
 
+        self._loop.between_turns = service.slow_turns.check
         await self._loop.run(turn, deadline_us)
 
     # Replies

@@ -27,7 +27,7 @@ from fileserver.model.users import Author
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Output, Reply, as_whole
-from fileserver.server.service.scheduler import LIGHT_COST_MAX, QUERY_COST, Account
+from fileserver.server.service.scheduler import BUDGET_MAX, LIGHT_COST_MAX, QUERY_COST, Account
 from fileserver.server.service.service import Service
 from fileserver.server.service.staging import Staging
 from fileserver.server.service.staging_memory import MEMORY_FULL
@@ -112,7 +112,7 @@ class Conversation(Generic[RequestT]):
                 if self.output.unsent_bytes > OUTPUT_BYTES_MAX:
                     self.output.awaits_room = True
                     break
-                if account.cost >= budget:
+                if account.cost >= budget or scheduler.pass_budget <= 0:
                     scheduler.end_turn(account)
                     self.resume()
                     return
@@ -217,6 +217,8 @@ class Conversation(Generic[RequestT]):
         if self.account.cost > LIGHT_COST_MAX:
             # Otherwise the client's next request would pay, however late it comes.
             self._service.scheduler.end_turn(self.account)
+        elif self.account.cost:  # Thousands of light clients can share a barrier.
+            self._service.scheduler.spend(self.account.cost)
         if (
             self.input.is_unparsed
             or self.input.requests
@@ -227,8 +229,11 @@ class Conversation(Generic[RequestT]):
             self.resume()
 
     def _answer_queries(self) -> None:
-        queries = self._queries
+        """Answer while there is time. The rest stays linearizable, since the store only becomes more recent."""
+        queries, scheduler = self._queries, self._service.scheduler
         while queries and self._long_reply is None and self.output.unsent_bytes <= OUTPUT_BYTES_MAX:
+            if scheduler.pass_budget <= 0 or self.account.cost >= BUDGET_MAX:
+                return
             query = queries.popleft()
             reply = self._answer(query)
             if reply is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from itertools import islice
-from typing import Final, cast
+from typing import Final
 
 import attrs
 
@@ -204,15 +204,11 @@ class LineConversation(Conversation[Request]):
             self._reply_at_once(self._refuse(error))
             return
         queries.append(first)
-        if type(first) is not Read or first.version is not None:  # Plain reads are spared the call.
-            budget -= service.charge_search(self, first)
-        if requests and budget > 0:
+        if requests:
             for each in islice(requests, budget // QUERY_COST):
-                if budget <= 0 or type(each) not in _READS or (is_restricted and self._refusal(None)):
+                if type(each) not in _READS or (is_restricted and self._refusal(None)):
                     break
                 queries.append(each)
-                if type(each) is not Read or each.version is not None:
-                    budget -= service.charge_search(self, each)
             del requests[: len(queries) - 1]
         self._in_flight = count = len(queries)
         service.synchronize(self, count)
@@ -372,13 +368,15 @@ class LineConversation(Conversation[Request]):
         self._complete(b"".join(earlier + outcome for earlier, outcome in zip(owed, outcomes, strict=True)))
 
     def _answer(self, request: Request) -> Reply | None:
-        if type(request) is Read:  # The most frequent query skips the comparisons below.
+        if type(request) is Read and request.version is None:  # The most frequent query is too short to time.
             self._was_collected = False
             found = self._service.read(self, request.name, request.version, "read")
             if isinstance(found, Contents):
                 return encode_contents(found)
             return None if found is None else encode_error(found)
-        query = cast("Query | AdminRequest", request)
+        return self._service.run_unit(self, request, self._answer_query, request)
+
+    def _answer_query(self, query: Query | AdminRequest) -> Reply | None:
         match query:
             case ListFiles() | Log() | Dump() | ListVersions() | ListAllVersions() | ListRules() | FindInstant():
                 self._was_collected = not isinstance(query, Dump)
@@ -401,8 +399,21 @@ class LineConversation(Conversation[Request]):
         return encode_answer(answer) if isinstance(answer, Answer) else encode_error(answer)
 
     def _stream(self, query: StreamQuery) -> LongReply:
-        with closing(self._service.streams.open(self, query)) as items:
-            yield from encode_stream(query, map(self._inspect_item, items))
+        service = self._service
+        with closing(service.streams.open(self, query)) as items:
+            chunks = encode_stream(query, map(self._inspect_item, items), self._grow_listing)
+            try:
+                while True:
+                    yield service.run_unit(self, query, chunks.__next__)
+            except StopIteration:
+                return
+            finally:  # A long reply continues only once the client has read most of its output.
+                service.listing_memory.release(self)
+
+    def _grow_listing(self, size_bytes: int) -> Error | None:
+        if error := self._service.listing_memory.grow(self, size_bytes):
+            self._note_failure(error, 1)
+        return error
 
     def _inspect_item(self, item: StreamItem | Error | None) -> StreamItem | Error | None:
         if type(item) is RulePage and self.is_relayed:  # S3 announces expiries. Released clients refuse unknown lines.

@@ -137,6 +137,8 @@ class Metrics(Collector):
         for kind, label in _FAILURE_LABELS.items():
             failures.add_metric([label], service.failures[kind])
         yield failures
+        meaning = "Turns of the event loop that took more than 100 ms of processor time."
+        yield CounterMetricFamily("quintet_slow_turns", meaning, service.slow_turns.count)
         yield _gauge("quintet_client_connections", "Open connections of clients.", clients.connections)
         yield _gauge("quintet_client_connections_max", "How many there may be.", clients.connections_max)
         yield _gauge("quintet_watches", "Clients that watch for changes.", service.watches.count)

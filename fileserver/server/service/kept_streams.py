@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterator
 from contextlib import closing
-from itertools import chain, islice
+from itertools import chain
 from typing import Final, TypeAlias
 
 import attrs
@@ -17,8 +17,7 @@ from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.server.service.metadata import metadata_bytes
-from fileserver.server.service.scheduler import ITEM_COST, Account
+from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
@@ -26,9 +25,9 @@ from fileserver.store.store import Store
 Pages: TypeAlias = Generator[StreamItem | None, None, StreamItem | Error | None]
 """Returns the last item of the reply, unless that is its end."""
 _STEPS: Final = 40
-"""How many versions, names or rules a page looks at."""
+"""How many versions, names or rules a page looks at, if its slice of time allows."""
 _STEP_COST: Final = 10 * ITEM_COST
-_METADATA_BYTES_PER_COST: Final = 100
+"""The least that a step costs. The scheduler measures the rest."""
 _NO_VERSIONS: Final = VersionPage((), 0)
 """Lets other connections have their turns during a search."""
 
@@ -38,6 +37,7 @@ class KeptStreams:
     """Answers one query."""
 
     _store: Store
+    _scheduler: Scheduler
     _account: Account
     _clock_us: int
     _prefixes: tuple[Name, ...]
@@ -59,10 +59,10 @@ class KeptStreams:
     def _pages(self, steps: Iterator[Version | None], limit: int | None) -> Generator[VersionPage, None, int]:
         """Yield versions up to a limit, and return their number."""
         count, limit = 0, VERSION_MAX if limit is None else limit
-        while count < limit and (some := [*islice(steps, min(_STEPS, limit - count + 1))]):
+        while count < limit and (some := self._scheduler.take(steps, min(_STEPS, limit - count + 1))):
             versions = [self._dated(each) for each in some if each is not None][: limit - count]
             count += len(versions)
-            self._charge(len(some), sum(metadata_bytes(each.name, each.file.attributes) for each in versions))
+            self._charge(len(some))
             yield VersionPage(versions, self._clock_us)
         return count
 
@@ -70,8 +70,8 @@ class KeptStreams:
         has_date = version.kind in (VersionKind.CURRENT, VersionKind.KEPT)
         return version._replace(file=self._store.dated(version.file)) if has_date else version
 
-    def _charge(self, steps: int, size: int = 0) -> None:
-        self._account.cost += steps * _STEP_COST + size // _METADATA_BYTES_PER_COST
+    def _charge(self, steps: int) -> None:
+        self._account.cost += steps * _STEP_COST
 
     def files(self, query: ListFiles, when: int | Partly) -> Pages:
         """List files as they were at a version."""
@@ -88,7 +88,7 @@ class KeptStreams:
             files, start = past.page(self._prefixes, start, at, _STEPS, query.prefix if query.with_folders else None)
             del files[left:]
             left -= len(files)
-            self._charge(2 * _STEPS, sum(metadata_bytes(name, file.attributes) for name, file in files))
+            self._charge(2 * _STEPS)
             yield FilePage([(name, store.dated(file)) for name, file in files], self._clock_us)
             start = start if left else None
         return None
@@ -139,15 +139,15 @@ class KeptStreams:
         """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""
         table, prefixes = self._store.kept.rules, self._prefixes
         found = chain.from_iterable(chain(table.covering(each), table.within(each)) for each in prefixes)
-        rules = iter(sorted({rule.prefix: rule for rule in found}.values()))
+        rules = map(self._with_usage, sorted({rule.prefix: rule for rule in found}.values()))
         lifecycles = sorted(each for each in table.lifecycles.items() if self._may_see(each[0]))
         settings = self._store.buckets.by_prefix
         public = sorted(
             (bucket, own.public) for bucket, own in settings.items() if own.public and self._may_see(bucket)
         )
-        while some := [*islice(rules, _STEPS)]:
+        while some := self._scheduler.take(rules, _STEPS):
             self._charge(2 * len(some))
-            yield RulePage(RuleSet([self._with_usage(rule) for rule in some]))
+            yield RulePage(RuleSet(some))
         for bucket, own in lifecycles:
             self._charge(len(own))
             yield RulePage(RuleSet((), {bucket: own}))

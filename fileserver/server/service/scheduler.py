@@ -1,7 +1,9 @@
-"""Shares a server's time between its connections.
+"""Shares a server's time between its connections and its background jobs.
 
-Connections take *turns*, each with a budget. Work is measured by its estimated *cost*, in microseconds of processor
-time in the whole cluster, so the simulator can repeat every decision. Only the ratios between the costs matter.
+Connections take *turns*, each with a budget. The *cost* of work is in microseconds of processor time in the whole
+cluster. Changes take their time later and on other servers, so their cost is estimated. Queries and jobs consist of
+small *units*, and the scheduler reads the *work clock* between them. So a wrong estimate can't stall a server; only a
+large unit can. That clock is the thread's processor time, or a counter in the simulator, which repeats every decision.
 
 Most turns are *light*: one small request, after which the client waits for its reply. A *cycle* ends when a light
 client comes back for another turn. A client that wants more is *heavy*, and gets one budget per cycle: what a turn
@@ -15,8 +17,10 @@ all debts are forgiven, and heavy clients take turns as fast as they can until t
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final, TypeAlias
+import time
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Final, TypeAlias, TypeVar
 
 CHANGE_COST: Final = 10
 QUERY_COST: Final = 3
@@ -35,12 +39,22 @@ BUDGET_MAX: Final = 5_000
 """The most that one turn may cost."""
 PASS_BUDGET: Final = 10_000
 """What all turns may cost before the event loop attends to the other servers again."""
+UNIT_US: Final = 100
+"""A unit's time counts against its client only beyond this, so that noise can't make a light client heavy."""
+SLICE_US: Final = 4_000
+"""How long a job or a search runs before others get their turns."""
 SLOW_CYCLE_US: Final = 5_000
 IDLE_US: Final = 3_000
 STALL_US: Final = 250_000
 """If no light client comes for this long, the server counts as idle even if requests are in flight."""
 
 Turn: TypeAlias = Callable[[], None]
+_T = TypeVar("_T")
+
+
+def processor_us() -> int:
+    """Read the work clock of a real server."""
+    return time.thread_time_ns() // 1000
 
 
 class Account:
@@ -60,15 +74,23 @@ class Account:
 class Scheduler:
     """Decides whose turn it is. A turn asks for its `budget`, adds to its account's cost, and calls `end_turn`."""
 
-    def __init__(self, now_us: Callable[[], int], wake: Callable[[], None], is_busy: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        now_us: Callable[[], int],
+        wake: Callable[[], None],
+        is_busy: Callable[[], bool],
+        work_us: Callable[[], int] | None = None,
+    ) -> None:
         """``wake`` has to lead to a call of `run`. ``is_busy`` tells whether any request is in flight."""
         self._is_busy: Final = is_busy
         self.now_us: Final = now_us
+        self.work_us: Final = work_us or now_us
         self._wake: Final = wake
         self._ready: dict[Turn, Account] = {}
         self._throttled: dict[Turn, Account] = {}
         self._pass_us = 0
-        self._pass_budget = PASS_BUDGET
+        self.pass_budget = PASS_BUDGET
+        """What is left for this pass. For reading only."""
         self._budget = BUDGET_MAX
         # Debts are positions on the scale of `_granted`, so granting a budget pays off all of them in one step.
         self._granted = 0  # The sum of the budgets of all cycles.
@@ -84,7 +106,7 @@ class Scheduler:
 
     def begin_pass(self) -> None:
         """Prepare for the turns of one pass of the event loop."""
-        self._pass_budget = PASS_BUDGET
+        self.pass_budget = PASS_BUDGET
         self._pass_us = now_us = self.now_us()
         if self._last_light is not None and now_us >= self._progress_us + IDLE_US:
             if now_us < self._light_us + STALL_US and self._is_busy():
@@ -96,12 +118,12 @@ class Scheduler:
 
     def budget(self, account: Account) -> int:
         """Return how much a client's turn may cost; 0 if it has to `schedule` a later one."""
-        return self._budget if account.debt_until <= self._granted and self._pass_budget > 0 else 0
+        return self._budget if account.debt_until <= self._granted and self.pass_budget > 0 else 0
 
     def end_turn(self, account: Account) -> None:
         """Charge a client for its turn."""
         cost, account.cost = account.cost, 0
-        self._pass_budget -= cost
+        self.pass_budget -= cost
         if cost > LIGHT_COST_MAX:
             if self._last_light is account:
                 self._forgive_debts()  # Nobody else has come since its own last request.
@@ -118,7 +140,23 @@ class Scheduler:
 
     def spend(self, cost: int) -> None:
         """Count work that no client is charged for against this pass."""
-        self._pass_budget -= cost
+        self.pass_budget -= cost
+
+    def charge(self, account: Account, spent_us: int, estimate: int) -> None:
+        """Charge for the measured time of a unit, which has added ``estimate`` to the account by itself."""
+        if spent_us > estimate + UNIT_US:
+            account.cost += spent_us - estimate
+        elif spent_us > estimate:
+            self.pass_budget -= spent_us - estimate
+
+    def take(self, units: Iterator[_T], count_max: int | None = None) -> list[_T]:
+        """Run units for one slice of time, and return their results: at least one, unless none is left."""
+        results, until_us = [], self.work_us() + SLICE_US
+        for result in islice(units, count_max):
+            results.append(result)
+            if self.work_us() >= until_us:
+                break
+        return results
 
     def note_remote_changes(self, count: int) -> None:
         """Count changes that came through other servers as light turns, since their clients are slowed down too."""
@@ -178,10 +216,10 @@ class Scheduler:
     def run(self) -> None:
         """Take the scheduled turns in order, as far as the budget of this pass allows."""
         ready, self._ready = self._ready, {}
-        turns = iter(ready.items())
+        turns, until_us = iter(ready.items()), self.work_us() + PASS_BUDGET
         for turn, _ in turns:
             turn()
-            if self._pass_budget <= 0:
+            if self.pass_budget <= 0 or self.work_us() >= until_us:
                 self._ready = dict(turns) | self._ready
                 break
         if self._ready:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from fileserver.config import ClusterConfig
 from fileserver.model.admin import AdminRequest, Compare, Stop
@@ -48,6 +48,7 @@ from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.links import LinkSigner
+from fileserver.server.service.listing_memory import ListingMemory
 from fileserver.server.service.metadata import metadata_bytes_in
 from fileserver.server.service.reader import Reader
 from fileserver.server.service.scheduler import (
@@ -57,11 +58,13 @@ from fileserver.server.service.scheduler import (
     REPLICATED_BYTES_PER_COST,
     Scheduler,
 )
+from fileserver.server.service.slow_turns import SUSPECT_US, SlowTurns
 from fileserver.server.service.staging import Stagings
 from fileserver.server.service.staging_memory import STAGING_MEMORY_BYTES, StagingMemory
 from fileserver.server.service.streams import Streams
 from fileserver.server.service.watches import Watches
 
+_T = TypeVar("_T")
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle, SetBucket)
@@ -95,16 +98,21 @@ class Service:
         config: ClusterConfig | None = None,
         staging_memory_bytes: int = STAGING_MEMORY_BYTES,
         blob_bytes: int = BLOB_BYTES_MAX,
+        work_us: Callable[[], int] | None = None,
+        free_bytes: Callable[[], int | None] = lambda: None,
     ) -> None:
         """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server.
 
         Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces. ``config`` has the hosts for links.
+        ``work_us`` is the scheduler's work clock, and ``free_bytes`` returns the free memory if that is known.
         """
         self.store: Final = backend.store
         """For reading only."""
         self.clock_us: Final = backend.clock_us
         self.access: Final = access or AccessControl(backend.store)
-        self.scheduler: Final = Scheduler(now_us, wake, backend.is_busy)
+        self.scheduler: Final = Scheduler(now_us, wake, backend.is_busy, work_us)
+        self.slow_turns: Final = SlowTurns(self.scheduler.work_us)
+        self.listing_memory: Final = ListingMemory(free_bytes)
         self.watches: Final = Watches(backend, self.access, self.scheduler)
         self.failures: Final[Counter[type[Error]]] = Counter()
         """How many requests were refused or timed out since the server started, for monitoring."""
@@ -112,7 +120,7 @@ class Service:
         """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
         self._backend: Final = backend
         self._reader: Final = Reader(backend, self.access, LinkSigner(backend, config), may_stop=may_stop)
-        self.streams: Final = Streams(backend, self.access)
+        self.streams: Final = Streams(backend, self.access, self.scheduler)
         self.answer: Final = self._reader.answer
         self.read: Final = self._reader.read
         self._new_batch: Final = partial(ChangeBatch, self._observe)
@@ -257,11 +265,16 @@ class Service:
         """Get content that isn't in memory (:data:`fileserver.server.service.backend.Load`)."""
         self._backend.load(extent, done)
 
-    def charge_search(self, caller: Caller, query: object) -> int:
-        """Charge a caller if its query has to search the history, and return the cost."""
-        cost = self._reader.search_cost(query)
-        caller.account.cost += cost
-        return cost
+    def run_unit(self, caller: Caller, request: object, unit: Callable[..., _T], *arguments: object) -> _T:
+        """Do a small part of a request, and charge the caller for the time that it takes."""
+        scheduler, account = self.scheduler, caller.account
+        cost, began_us = account.cost, scheduler.work_us()
+        result = unit(*arguments)
+        spent_us = scheduler.work_us() - began_us
+        scheduler.charge(account, spent_us, account.cost - cost)
+        if spent_us >= SUSPECT_US:
+            self.slow_turns.note(request, caller.author, spent_us)
+        return result
 
     def synchronize_for(self, caller: Caller, query: Query | AdminRequest) -> None:
         """Wait until the store is recent enough for one query of any kind."""
@@ -290,6 +303,7 @@ class Service:
 
     def _observe(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
         self.scheduler.note_replies()
+        self.slow_turns.note_applied(batch.proposals)
         self._own_commands += batch.commands
         if type(results) is not range and self.access.is_audited:  # A range means plain writes that succeeded.
             for recipient, proposals, own_results in batch.split(results):

@@ -40,7 +40,7 @@ from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.kept_streams import KeptStreams, Pages
 from fileserver.server.service.metadata import metadata_bytes
-from fileserver.server.service.scheduler import ITEM_COST
+from fileserver.server.service.scheduler import ITEM_COST, Scheduler
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.kept.dump_view import DumpView
 from fileserver.store.tables.kept.row_index import RowIndex
@@ -76,7 +76,8 @@ _Collected: TypeAlias = ListFiles | Log | ListVersions | ListAllVersions | FindI
 class Streams:
     """The streams of one server's clients."""
 
-    def __init__(self, backend: Backend, access: AccessControl) -> None:
+    def __init__(self, backend: Backend, access: AccessControl, scheduler: Scheduler) -> None:
+        self._scheduler: Final = scheduler
         self._backend: Final = backend
         self._store: Final = backend.store
         self._access: Final = access
@@ -105,7 +106,7 @@ class Streams:
             yield last  # Only after leaving the queue: the client may not read it for a long time.
 
     def _collected(self, caller: Caller, query: _Collected, prefixes: tuple[Name, ...]) -> Pages:
-        kept = KeptStreams(self._store, caller.account, self._backend.clock_us(), prefixes)
+        kept = KeptStreams(self._store, self._scheduler, caller.account, self._backend.clock_us(), prefixes)
         match query:
             case ListFiles():
                 return self._list(caller, query, prefixes) if query.at is None else kept.files(query, query.at)

@@ -34,6 +34,8 @@ from fileserver.server.service.scheduler import CHANGE_COST, ITEM_COST, SENT_BYT
 from fileserver.server.service.streams import PAGE_BYTES, PAGE_ITEMS
 
 INDEXED_AT_ONCE: Final = 1000
+_LOOKUPS_AT_ONCE: Final = 10_000
+"""Each event is looked up once for each length that a watched prefix has."""
 RECENT_MAX: Final = 128
 """How many events a topic knows. A watch that is further behind goes through the history."""
 
@@ -261,7 +263,8 @@ class Watches:
             return
         if self._indexed_version + 1 < store.history.first_version:
             self._skip_to(store.history.first_version)
-        end = min(self._indexed_version + INDEXED_AT_ONCE, store.version) + 1
+        count = min(INDEXED_AT_ONCE, _LOOKUPS_AT_ONCE // len(self._lengths) + 1)
+        end = min(self._indexed_version + count, store.version) + 1
         for event in store.history.changes(self._indexed_version + 1, end):
             name, version = event.name, event.version
             for length in self._lengths:

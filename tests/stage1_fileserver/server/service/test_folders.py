@@ -9,7 +9,6 @@ import pytest
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, TRANSACTION_COMMANDS_MAX, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
-from fileserver.server.service.service import Service
 from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.protocol.test_details import attributes
 from tests.support.fake_backend import Client
@@ -137,18 +136,3 @@ def test_a_replaced_version_is_found_after_the_history_has_dropped_its_write() -
 )
 def test_a_check_of_a_prefix_sees_earlier_requests(client: Client, requests: bytes, outcome: bytes) -> None:
     assert client.asks(b"begin\r\n%b\r\ncommit\r\n" % requests).splitlines()[-1].startswith(outcome)
-
-
-@pytest.mark.parametrize("request_line", [b"info-replaced old\r\n", b"read old 1\r\n"])
-def test_searches_of_a_long_history_are_spread_over_turns(request_line: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    client, groups = Client(), []
-    client.backend.store.history = History(1_000_000)
-    client.backend.apply(Write(b"old", b"ancient"))
-    for _ in range(8):
-        client.backend.apply(*[Write(b"filler", b"")] * 1000)
-    client.backend.apply(Write(b"old", b"new"))
-    reply, synchronize = client.asks(request_line), Service.synchronize
-    monkeypatch.setattr(Service, "synchronize", lambda *given: (groups.append(given[2]), synchronize(*given)))
-    assert not reply.startswith(b"ERR")
-    assert client.asks(request_line * 400) == reply * 400
-    assert max(groups) < 200

@@ -1,0 +1,86 @@
+"""Queries share the server by the time that they really take, and listings by their memory."""
+
+from __future__ import annotations
+
+import json
+from itertools import count
+
+import pytest
+
+from fileserver.model.commands import Write
+from fileserver.server.service.scheduler import PASS_BUDGET
+from fileserver.server.service.slow_turns import SLOW_TURN_US
+from tests.stage6_speed.counting import lines_run
+from tests.support.fake_backend import Client, Server
+
+QUERIES = [b"info-replaced a", b"read a 1", b"info a 1", b"range a 0 1", b"versions a", b"dir", b"quotas", b"rules"]
+
+
+def slow_client(unit_us: int) -> Client:
+    """Return a client of a server on which every unit takes this long."""
+    client = Client(Server(work_us=count(step=unit_us).__next__))
+    client.asks(b"write a 3\nold\nwrite a 3\nnew\n")
+    return client
+
+
+@pytest.mark.parametrize("query", QUERIES)
+@pytest.mark.parametrize(("connections", "each"), [(1, 30), (30, 1)])
+def test_slow_queries_are_spread_over_turns(query: bytes, connections: int, each: int) -> None:
+    first = slow_client(PASS_BUDGET // 2)
+    reply = first.asks(query + b"\n")
+    clients = [Client(first.server) for _ in range(connections)]
+    for client in clients:
+        client.sends((query + b"\n") * each)
+    first.backend.complete_reads()
+    first.server.turn()
+    early = [client.takes() for client in clients]
+    assert len(b"".join(early)) <= 5 * len(reply)
+    assert [it + client.takes_all() for it, client in zip(early, clients, strict=True)] == [reply * each] * connections
+
+
+def test_postponed_queries_do_not_see_the_next_write_of_their_connection() -> None:
+    replies = slow_client(PASS_BUDGET).asks(b"range a 0 3\n" * 9 + b"write a 4\nlast\nread a\n")
+    assert (replies.count(b"new"), replies.count(b"last")) == (9, 1)
+
+
+@pytest.mark.parametrize(("sent", "named"), [(b"info a\n", "Info"), (b"rename-all a b\n", "RenameAll")])
+def test_a_slow_turn_is_logged_with_its_request_and_user(sent: bytes, named: str, caplog) -> None:
+    client = slow_client(SLOW_TURN_US)
+    assert client.asks(b"client ann\n") == b"OK\r\n"
+    turns = client.service.slow_turns
+    turns.check()
+    client.asks(sent)
+    turns.check()
+    turns.check()
+    record = caplog.records[-1]
+    assert (turns.count, record.message, record.request, record.path, record.user) == (
+        2,
+        "slow turn",
+        named,
+        "a",
+        "ann",
+    )
+
+
+def test_long_listings_share_the_free_memory_until_they_are_read() -> None:
+    free = [6 << 20]
+    first = Client(Server(free_bytes=lambda: free[0]))
+    second, attributes = Client(first.server), json.dumps({"note": "v" * 8000}).encode()
+    first.asks(b"attributes %d\n%b\nwrite a 1\nx\n" % (len(attributes), attributes))
+    first.asks(b"".join(b"copy a d/%d\n" % number for number in range(300)))
+    for end in (first.takes_all, first.conversation.lose):
+        first.sends(b"dir d/\n")
+        first.server.complete_all()
+        assert second.asks(b"dir d/\n").startswith(b"ERR_BUSY 5 this server has too little memory")
+        end()
+        assert second.asks(b"dir d/\n").startswith(b"DIR")
+    free[0] = 0
+    assert second.asks(b"list d/\n").startswith(b"LIST")
+
+
+def test_watches_of_many_nested_prefixes_keep_turns_short() -> None:
+    server = Server()
+    for length in range(1, 200):
+        assert Client(server).asks(b"watch 0 %b\n" % (b"a" * length)).startswith(b"WATCH ")
+    server.backend.apply(*[Write(b"b" * 200, b"")] * 1000)
+    assert lines_run(server.turn) < 100_000
