@@ -33,6 +33,9 @@ from fileserver.host.tls_acceptor import user_of
 
 _BUFFER_BYTES: Final = 512 * 1024
 """Stop reading while the API hasn't taken this much of a body."""
+_UNCOUNTED_BYTES_MAX: Final = 128 * 1024
+_UNAUTHENTICATED_SHARE: Final = 4
+"""Strangers get only this part of the budget for unread responses, so that they can't block the users."""
 _TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
@@ -52,6 +55,8 @@ class Shared:
     """The connections that wait for a request to begin, oldest first."""
     in_head: dict[Connection, None] = attrs.field(factory=dict)
     """Connections with an incomplete head. A separate limit keeps idle connections from displacing them."""
+    unread: dict[Connection, int] = attrs.field(factory=dict)
+    """The size of each connection's last large response that was built in memory. It may have been read by now."""
 
 
 class _Client(NamedTuple):
@@ -324,6 +329,7 @@ class Connection(asyncio.Protocol):
 
     def _forget(self) -> None:
         self._shared.connections.remove(self)
+        self._shared.unread.pop(self, None)
         self._leave()
 
     def _leave(self) -> None:
@@ -359,6 +365,9 @@ class Connection(asyncio.Protocol):
                     self._is_last = True
                     raise shared.limits.too_many()
                 response = await shared.api.handle(request)
+                # Large files are streamed, and the response to a change must not be replaced by a refusal.
+                if method == "GET" and "ETag" not in response.headers and type(response.body) is bytes:
+                    self._count_unread(request, len(response.body))
             except Exception as error:  # noqa: BLE001 - the API knows what to say
                 response = shared.api.error_response(error, request)
             shared.counts.add(method, response.status, began_ns)
@@ -372,6 +381,19 @@ class Connection(asyncio.Protocol):
         if self._is_last and (not body.is_complete or len(self._parser.requests) > 1):
             is_silent = self._parser.failure is not None and self._parser.failure.status == HTTPStatus.REQUEST_TIMEOUT
             await self._linger(LINGER_SECONDS if request.is_unauthenticated or is_silent else REQUEST_SECONDS)
+
+    def _count_unread(self, request: Request, size_bytes: int) -> None:
+        """Count a response against the budget of the port. Raises Problem if other responses have used that up."""
+        if size_bytes <= _UNCOUNTED_BYTES_MAX:
+            return
+        shared = self._shared
+        bytes_max = shared.limits.unread_bytes // (_UNAUTHENTICATED_SHARE if request.is_unauthenticated else 1)
+        if sum(shared.unread.values()) >= bytes_max:
+            shared.unread = {each: size for each, size in shared.unread.items() if each.is_delivering()}
+            if sum(shared.unread.values()) >= bytes_max:
+                why = "other clients have yet to read many long responses; ask for a shorter one, or try again later"
+                raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"})
+        shared.unread[self] = size_bytes
 
     async def _send(self, head: Head, response: Response) -> None:
         body, content = head.body, response.body

@@ -395,3 +395,14 @@ def test_other_hosts_and_pages_are_recognized_except_for_presigned_links(
 ) -> None:
     with port.connect(request_head) as client, response_on(client) as response:
         assert response.status == status
+
+
+def test_unread_responses_have_a_budget() -> None:
+    with serving(unread_bytes=WHOLE) as port, port.connect(head("GET /whole")) as slow:
+        with response_on(slow) as unread, port.connect(head("GET /whole")) as other:
+            assert b"SlowDown" in body_on(other)
+            other.sendall(head("GET /short-enough"))
+            assert body_on(other) == hashlib.sha256().digest()
+            assert len(unread.read()) == WHOLE
+        slow.sendall(head("GET /whole"))
+        assert len(body_on(slow)) == WHOLE
