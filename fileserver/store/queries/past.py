@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import groupby, islice
-from operator import methodcaller
+from itertools import compress, groupby, islice
+from operator import itemgetter, methodcaller
 from typing import Final
 
 import attrs
@@ -20,10 +20,12 @@ from fileserver.store.tables.kept.row import CURRENT, KEPT, TOMBSTONE, Row
 
 _LEAVES_AT_ONCE: Final = 100
 """Searching this many takes about 2 ms."""
+_SKIPPED_AT_ONCE: Final = 64
 _NAMES_AT_ONCE: Final = 40
 _SEARCHED_NAMES_MAX: Final = 5000
 """Bounds the search for unknown files in a gap without names. The gap's prefix stands for the other files."""
 _AFTER_SLASH: Final = b"0"
+_version_in: Final = itemgetter(File._fields.index("version"))
 
 
 def after_entry(name: Name, *, is_folder: bool) -> bytes:
@@ -134,7 +136,7 @@ class Past:
         None at the end.
         """
         entries: list[tuple[Name, File]] = []
-        names = self._names(prefixes, start)
+        names = self._names(prefixes, start, at)
         for _ in range(count):
             if (name := next(names, None)) is None:
                 return entries, None
@@ -143,22 +145,34 @@ class Past:
             start = after_entry(folder or name, is_folder=bool(folder))
             if folder:
                 entries.append((folder, FOLDER))
-                names = self._names(prefixes, start)
+                names = self._names(prefixes, start, at)
             elif file is not None:
                 entries.append((name, file))
         return entries, start
 
-    def _names(self, prefixes: tuple[Name, ...], start: bytes) -> Iterator[Name]:
-        """Yield the names that have a file or a row, by path."""
-        sources = self._state.table.by_path.between, self._state.kept.index.names_between
+    def _names(self, prefixes: tuple[Name, ...], start: bytes, at: int | None = None) -> Iterator[Name]:
+        """Yield the names that have a file or a row, by path. With ``at``, skip most that had no file then."""
+        sources = self._current_names, self._state.kept.index.names_between
         ranges = [
-            filter(methodcaller("startswith", prefix), between(max(low, start), high))
+            filter(methodcaller("startswith", prefix), between(max(low, start), high, at))
             for prefix in prefixes
             for low, high in path_ranges(prefix)
             for between in sources
             if start < high
         ]
         return (name for name, _ in groupby(merge(*ranges, key=path_of)))
+
+    def _current_names(self, start: bytes, end: bytes, at: int | None) -> Iterator[Name]:
+        """Do for the current files what `RowIndex.names_between` does for the rows."""
+        table = self._state.table
+        names = table.by_path.between(start, end)
+        if at is None:
+            yield from names
+            return
+        for name in names:
+            yield name
+            some = [*islice(names, _SKIPPED_AT_ONCE)]
+            yield from compress(some, map(at.__ge__, map(_version_in, map(table.files.__getitem__, some))))
 
     def differences(self, prefix: Name, at: int, names_max: int) -> list[tuple[Name, File | None]] | None:
         """Return the files that differ from what they were at a version, as they were then; check `unknown` first.

@@ -107,6 +107,15 @@ class Leaf(NamedTuple):
             return iter(self.names[:1])
         return compress(self.names, map(version.__lt__, map(max, self.column("since"), self.column("until"))))
 
+    def names_at(self, version: int, start: int, end: int) -> Iterable[Name]:
+        """Return the names of those of some rows that had a file at a version."""
+        since, until = self.column("since")[start:end], self.column("until")[start:end]
+        if (self.newest <= version and not self.count_with(CURRENT)) or min(since) > version:
+            return ()
+        has_file = self.flags[start:end].translate(_selector(CURRENT | KEPT))
+        rows = compress(zip(self.names[start:end], since, until, strict=True), has_file)
+        return [name for name, began, ended in rows if began <= version and not 0 < ended <= version]
+
     def part(self, start: int, end: int) -> Leaf:
         """Return some of the rows."""
         if end - start == len(self.names):
@@ -316,12 +325,17 @@ class RowIndex:
                     if matches:
                         yield leaf.part(first, start)
 
-    def names_between(self, start: bytes, end: bytes) -> Iterator[Name]:
-        """Yield each name once whose path is from ``start`` to before ``end``."""
+    def names_between(self, start: bytes, end: bytes, at: int | None = None) -> Iterator[Name]:
+        """Yield each name once whose path is from ``start`` to before ``end``.
+
+        With ``at``, skip most names that had no file at that version. The last name of each leaf stays, because its
+        rows may continue in the next leaf, and so that the caller can pause.
+        """
         key: _Key = start, b"", 0
         while found := next(self._between(key, (end, b"", 0)), None):
             leaf, first, stop = found
-            yield from dict.fromkeys(leaf.names[first:stop])
+            names = leaf.names[first:stop] if at is None else (*leaf.names_at(at, first, stop), leaf.names[stop - 1])
+            yield from dict.fromkeys(names)
             key = *_order(leaf.names[stop - 1]), VERSION_MAX
 
     def _rows(self, start: _Key, end: _Key, mask: int, reverse: bool) -> Iterator[Row]:
