@@ -31,7 +31,7 @@ from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import ChangeBatch, QueryBatch
-from fileserver.server.service.scheduler import processor_us
+from fileserver.server.service.scheduler import Scheduler, processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
@@ -81,7 +81,7 @@ class AloneBackend:
             batch.applied(store.apply(clock_us, self.session, BytesIO(payload)))
         self._clock_waiters.tell(clock_us)
 
-    def pruner(self, sleep: Callable[[int], Awaitable[None]]) -> Pruner:
+    def pruner(self, scheduler: Scheduler, sleep: Callable[[int], Awaitable[None]]) -> Pruner:
         """Return the task that follows the wall clock and removes what is due."""
 
         async def execute(payload: bytes) -> None:
@@ -95,7 +95,7 @@ class AloneBackend:
             await sleep(pause_us)
             self._date.update()
 
-        return Pruner(self.store, execute, pause, lambda: True, self.clock_us, self._date)
+        return Pruner(self.store, scheduler, execute, pause, lambda: True, self.clock_us, self._date)
 
     def deadline_us(self) -> int:
         """Return when the next file expires."""
@@ -227,7 +227,7 @@ async def serve_alone(
     with closing(loop):
         async with stop_in_order() as stop_requested, trio.open_nursery() as nursery:
             nursery.start_soon(backend.memory.watch, backend.store)
-            nursery.start_soon(backend.pruner(_sleep).run)
+            nursery.start_soon(backend.pruner(service.scheduler, _sleep).run)
             nursery.start_soon(Compactor(service, trio.Event, _sleep, lambda: True).run)
             await nursery.start(clients.run)
             nursery.start_soon(clients.run_loop, backend.turn, backend.deadline_us)

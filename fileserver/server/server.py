@@ -189,7 +189,7 @@ async def serve(
                 backend.watch,
                 Eraser(store, node, storage, runtime, _log_event).run,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
-                pruner_for(store, node, runtime, backend.clock_us, backend.date).run,
+                pruner_for(service, node, runtime, backend.date).run,
                 Compactor(service, runtime.signal, runtime.sleep, lambda: node.raft.is_leader).run,
                 gateway.run,
                 encryption.follow_files,

@@ -27,6 +27,7 @@ from fileserver.server.frontends.memcached.conversation import MemcachedConversa
 from fileserver.server.http.gateway_process import GatewayProcess
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.service.access import AccessControl
+from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
@@ -78,7 +79,14 @@ async def _serve(file: Path) -> None:
     config, runtime = load_config(file), TrioRuntime()
     loop, store = EventLoop(runtime.now_us), Store(History(config.history_bytes))
     backend = AloneBackend(loop.now_us, loop.wake, store, config.max_file_bytes)
-    service = Service(backend, loop.now_us, loop.wake, AccessControl(store, _OPERATOR_TOKEN.encode()), config=config)
+    service = Service(
+        backend,
+        loop.now_us,
+        loop.wake,
+        AccessControl(store, _OPERATOR_TOKEN.encode()),
+        config=config,
+        work_us=processor_us,
+    )
     listeners = {port: listen(each.host, each.port) for port, each in config.server(1).addresses.items()}
     limits, memcached = Limits(max_file_bytes=config.max_file_bytes), {MemcachedConversation: listeners["memcached"]}
     clients = ClientLoop(service, listeners["client"], loop, limits, lambda: None, memcached)
@@ -88,7 +96,7 @@ async def _serve(file: Path) -> None:
         exist=bool(store.kept.rules.by_prefix or store.kept.rules.lifecycles)
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(backend.pruner(runtime.sleep).run)
+        nursery.start_soon(backend.pruner(service.scheduler, runtime.sleep).run)
         nursery.start_soon(Compactor(service, runtime.signal, runtime.sleep, lambda: True).run)
         nursery.start_soon(gateway.run)
         await nursery.start(clients.run)

@@ -7,12 +7,13 @@ due by their dates, because S3 announces the date of an expiry. Versions and tom
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX
+from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import DAY_US
+from fileserver.model.names import path_of
 
 LIFECYCLE_RULES_MAX: Final = 1000
 """For one bucket."""
@@ -52,6 +53,26 @@ class LifecycleRule(NamedTuple):
     def expiry_us(self, created_us: int) -> int:
         """Return the date at which an object expires; 0 if never."""
         return midnight_after(created_us, self.days) if self.days else self.date_us
+
+
+class LifecycleIndex:
+    """The rules of one bucket by prefix."""
+
+    def __init__(self, rules: Sequence[LifecycleRule] = ()) -> None:
+        self.rules: Final = rules
+        self._by_prefix: Final[dict[bytes, list[LifecycleRule]]] = {}
+        for rule in rules:
+            self._by_prefix.setdefault(rule.prefix.encode(), []).append(rule)
+        self._lengths: Final = sorted({*map(len, self._by_prefix)})
+
+    def matching(self, key: bytes) -> list[LifecycleRule]:
+        """Return the rules whose prefix a key begins with."""
+        return [rule for size in self._lengths if size <= len(key) for rule in self._by_prefix.get(key[:size], ())]
+
+
+def key_of(name: Name) -> bytes:
+    """Return the path of a file within its bucket."""
+    return path_of(name.partition(b"/")[2])
 
 
 def midnight_after(date_us: int, days: int) -> int:

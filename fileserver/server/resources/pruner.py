@@ -6,17 +6,18 @@ with a million files under rules, a version can outlast its limit by an hour.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from itertools import islice
 from typing import Final
 
 import attrs
 
-from fileserver.model.commands import Proposal
+from fileserver.model.commands import Proposal, RemoveDue
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.own_batches import execute_batch
+from fileserver.server.service.scheduler import Scheduler
+from fileserver.server.service.service import Service
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.queries.due import Due
 from fileserver.store.store import Store
@@ -24,8 +25,8 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 
 LOOK_US: Final = 500_000
-STEPS_AT_ONCE: Final = 100
-"""Searching or removing this many takes about 5 ms."""
+REMOVED_AT_ONCE: Final = 100
+"""Removing this many takes about 5 ms."""
 PAUSE_US: Final = 100_000
 _AUTHOR: Final = Author(b"lifecycle", BY_SERVER)
 
@@ -35,6 +36,7 @@ class Pruner:
     """Runs on every server."""
 
     _store: Store
+    _scheduler: Scheduler
     _execute: Callable[[bytes], Awaitable[None]]
     """Returns once a batch has been applied."""
     _sleep: Callable[[int], Awaitable[None]]
@@ -53,16 +55,29 @@ class Pruner:
     async def _search(self) -> None:
         store = self._store
         due = Due(store, self._clock_us(), self._date.passed_us())
-        steps = due.commands()
-        while self._is_leader() and (some := [*islice(steps, STEPS_AT_ONCE)]):
-            if proposals := [Proposal((command,), author=_AUTHOR) for command in some if command is not None]:
+        units = due.commands()
+        while self._is_leader() and (found := self._scheduler.take(units)):
+            for commands in _batches([*filter(None, found)]):
+                proposals = [Proposal((command,), author=_AUTHOR) for command in commands]
                 await self._execute(encode_batch(proposals, store.cluster_version, date_us=self._date.read_us()))
-            elif len(some) == STEPS_AT_ONCE:
+            if not any(found):
                 await self._sleep(PAUSE_US)
             due.clock_us, due.date_us = self._clock_us(), self._date.passed_us()
 
 
-def pruner_for(store: Store, node: Node, runtime: Runtime, clock_us: Callable[[], int], date: ClusterDate) -> Pruner:
+def _batches(commands: list[RemoveDue]) -> Iterator[list[RemoveDue]]:
+    """Divide commands into entries. A command that dissolves a rule removes hundreds of rows, so it ends its entry."""
+    batch = []
+    for command in commands:
+        batch.append(command)
+        if len(batch) == REMOVED_AT_ONCE or not (command.version or command.upload) or command is commands[-1]:
+            yield batch
+            batch = []
+
+
+def pruner_for(service: Service, node: Node, runtime: Runtime, date: ClusterDate) -> Pruner:
     """Return the pruner of a server in a cluster."""
     execute = partial(execute_batch, node, runtime)
-    return Pruner(store, execute, runtime.sleep, lambda: node.raft.is_leader, clock_us, date)
+    return Pruner(
+        service.store, service.scheduler, execute, runtime.sleep, lambda: node.raft.is_leader, service.clock_us, date
+    )

@@ -7,7 +7,7 @@ that has been changed in between removes nothing.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from typing import Final
 
@@ -16,7 +16,7 @@ import attrs
 from fileserver.model.commands import RemoveDue
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
-from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry
+from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry, key_of
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import name_of, path_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of
@@ -24,18 +24,24 @@ from fileserver.store.state import State
 from fileserver.store.tables.kept.row import KEPT, PAST, TOMBSTONE, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
-_FILES_AT_ONCE: Final = 10
-"""Looking at this many files takes about as long as looking at the rows of one."""
+_FILES_AT_ONCE: Final = 50
 
 
-def _key_of(name: Name) -> bytes:
-    return path_of(name.partition(b"/")[2])
+def _by_outermost(bucket: Name, rules: Iterable[LifecycleRule]) -> dict[Name, list[LifecycleRule]]:
+    """Group rules by prefixes of names, none of which begins with another."""
+    groups: dict[Name, list[LifecycleRule]] = {}
+    outer = None
+    for prefix, rule in sorted((bucket + name_of(stem_of(it.prefix.encode())), it) for it in rules):
+        if outer is None or not prefix.startswith(outer):
+            outer = prefix
+        groups.setdefault(outer, []).append(rule)
+    return groups
 
 
 def abort_date_us(state: State, upload: MultipartUpload) -> int | None:
     """Return when a lifecycle rule aborts an upload; None if no rule does."""
     began_us = state.dates.at_latest_us(upload.began_us)
-    abort = first_abort(state.kept.rules.lifecycle_of(upload.name), _key_of(upload.name), began_us)
+    abort = first_abort(state.kept.rules.lifecycle_of(upload.name), key_of(upload.name), began_us)
     return None if abort is None else abort[0]
 
 
@@ -51,7 +57,7 @@ class Due:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
         created_us = max(file.modified_us or self._state.first_date_us, file.renamed_us)
         created_us = max(self._state.dates.at_latest_us(created_us), self._restored_us(name))
-        expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), _key_of(name), file.size, created_us)
+        expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), key_of(name), file.size, created_us)
         return expiry is not None and expiry[0] <= self.date_us
 
     def is_abandoned(self, upload: MultipartUpload) -> bool:
@@ -70,7 +76,7 @@ class Due:
 
     def ends_lifecycle(self, row: Row, *, is_first: bool) -> bool:
         """Return whether a lifecycle rule removes a row."""
-        key, size = _key_of(row.name), row.size if row.flags & KEPT else None
+        key, size = key_of(row.name), row.size if row.flags & KEPT else None
         rules = [rule for rule in self._state.kept.rules.lifecycle_of(row.name) if rule.covers(key, size)]
         restored_us = self._restored_us(row.name)
         if row.until:
@@ -91,7 +97,7 @@ class Due:
     def _newer(self, row: Row) -> int:
         return self._state.kept.index.count_kept(row.name, row.id + 1)
 
-    # Searching. The store may change whenever these methods yield, and None stands for a step without a finding.
+    # Searching. The store may change whenever these methods yield, and None stands for a unit without a finding.
 
     def commands(self) -> Iterator[RemoveDue | None]:
         """Search the whole store."""
@@ -105,18 +111,23 @@ class Due:
         kept = self._state.kept
         if rule.age_us or rule.versions:
             yield from self._rows(rule.prefix, is_ordered=True)
-        if rule.state is RuleState.ENDED:
-            yield RemoveDue(rule.prefix, 0) if kept.can_dissolve(rule) else None
+        yield RemoveDue(rule.prefix, 0) if kept.can_dissolve(rule) else None
 
     def _past_lifecycle(self, bucket: Name, rules: Sequence[LifecycleRule]) -> Iterator[RemoveDue | None]:
-        for rule in rules:
-            prefix = bucket + name_of(stem_of(rule.prefix.encode()))
-            if rule.days or 0 < rule.date_us <= self.date_us:
-                yield from self._files(prefix)
-            if rule.days or rule.noncurrent_days or rule.expires_markers:
-                yield from self._rows(prefix, is_ordered=rule.size_above < 0 and not rule.size_below)
-            for upload in [*self._state.multipart.scan((prefix,))] if rule.abort_days else ():
+        """Visit each file, row and upload once, however many rules cover it."""
+        for prefix in _by_outermost(bucket, (it for it in rules if it.days or 0 < it.date_us <= self.date_us)):
+            yield from self._files(prefix)
+        for_rows = (it for it in rules if it.days or it.noncurrent_days or it.expires_markers)
+        for prefix, own in _by_outermost(bucket, for_rows).items():
+            yield from self._rows(prefix, is_ordered=all(it.size_above < 0 and not it.size_below for it in own))
+            yield None
+        for prefix in _by_outermost(bucket, (it for it in rules if it.abort_days)):
+            name = after = b""
+            while upload := next(self._state.multipart.scan((prefix,), name, after), None):
                 yield RemoveDue(upload.name, 0, upload.id) if self.is_abandoned(upload) else None
+                name, after = upload.name, upload.id
+            yield None
+        yield None
 
     def _files(self, prefix: Name) -> Iterator[RemoveDue | None]:
         """Search the files without a view, which would slow down all changes for as long as this takes."""
@@ -124,10 +135,11 @@ class Due:
         while True:
             with closing(self._state.table.view((prefix,), start)) as view:
                 files = view.next_slice(_FILES_AT_ONCE)
+            yield None
             if not files:
                 return
-            yield from [RemoveDue(name, file.version) for name, file in files if self.has_expired(name, file)]
-            yield None
+            for name, file in files:
+                yield RemoveDue(name, file.version) if self.has_expired(name, file) else None
             start = files[-1][0] + b"\0"
 
     def _rows(self, prefix: Name, *, is_ordered: bool) -> Iterator[RemoveDue | None]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from itertools import accumulate, cycle
 from pathlib import Path
 from random import Random
 from typing import Any, TypeAlias, cast
@@ -46,6 +47,7 @@ from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller
+from fileserver.server.service.scheduler import BUDGET_MAX
 from fileserver.server.service.service import Service
 from fileserver.store.formats.batches import Payload, blobs_in
 from fileserver.store.store import Store
@@ -86,6 +88,9 @@ TICK_US = 1_000_000
 STARVED_TICKS = 5
 """A scheduler that stays busy for longer is starving a client: no simulated workload takes this long."""
 AnyConnection: TypeAlias = Conversation[Any]
+
+_WORK_US = (*[1] * 30, BUDGET_MAX)
+"""What passes between readings of the work clock. Now and then a unit is slow, so queries and jobs are interrupted."""
 
 
 class _AccessWithStranger(AccessControl):
@@ -516,7 +521,7 @@ class SimulatedServer:
             )
             reclaimer = Reclaimer(self.store, self.node, self.runtime, self._log, self.blobs.has_migrated)
             content = (*self.blobs.tasks(), *(reclaimer.tasks() if self.environment.load.big else ()))
-            pruner = pruner_for(self.store, self.node, self.runtime, self.backend.clock_us, self.backend.date)
+            pruner = pruner_for(self.service, self.node, self.runtime, self.backend.date)
             eraser = Eraser(self.store, self.node, self.storage, self.runtime, self._log)
             pruning = (pruner.run, eraser.run) if self.environment.load.keepers else ()
             compactor = Compactor(
@@ -637,6 +642,7 @@ class SimulatedServer:
             self._turns.wake,
             access,
             may_stop=True,
+            work_us=accumulate(cycle(_WORK_US)).__next__,
             blob_bytes=self.options.blob_bytes,
         )
 

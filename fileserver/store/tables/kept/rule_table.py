@@ -19,7 +19,7 @@ from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState, rule_in_force
-from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.keeping.lifecycle import LifecycleIndex, LifecycleRule, key_of
 from fileserver.model.rule_set import SKIPPED, RuleSet
 from fileserver.model.s3.buckets import bucket_of
 
@@ -54,6 +54,8 @@ class RuleTable:
     by_prefix: dict[Name, KeepRule] = attrs.field(factory=dict, init=False)
     lifecycles: dict[Name, Sequence[LifecycleRule]] = attrs.field(factory=dict, init=False)
     """By the prefix of the bucket."""
+    _last_lifecycle: LifecycleIndex = attrs.field(factory=LifecycleIndex, init=False)
+    """A cache. Searches and their removals go through one bucket after the other."""
     _gaps: dict[Name, tuple[Gap, ...]] = attrs.field(factory=dict, init=False)
     """The file that has had no new one for longest comes first."""
     _rule_gaps: dict[Name, tuple[Gap, ...]] = attrs.field(factory=dict, init=False)
@@ -121,8 +123,10 @@ class RuleTable:
         return next((it for it in self.covering(name) if it.state is not RuleState.ENDED or until <= it.ended), None)
 
     def lifecycle_of(self, name: Name) -> Sequence[LifecycleRule]:
-        """Return the lifecycle rules of a file's bucket."""
-        return self.lifecycles.get(bucket_of(name), ())
+        """Return the lifecycle rules of a file's bucket whose prefix matches the file."""
+        if (rules := self.lifecycles.get(bucket_of(name), ())) is not self._last_lifecycle.rules:
+            self._last_lifecycle = LifecycleIndex(rules)
+        return self._last_lifecycle.matching(key_of(name))
 
     # Changing rules
 

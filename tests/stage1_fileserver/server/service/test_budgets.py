@@ -10,6 +10,7 @@ import pytest
 from fileserver.model.commands import Write
 from fileserver.server.service.scheduler import PASS_BUDGET
 from fileserver.server.service.slow_turns import SLOW_TURN_US
+from fileserver.store.queries.due import Due
 from tests.stage6_speed.counting import lines_run
 from tests.support.fake_backend import Client, Server
 
@@ -84,3 +85,31 @@ def test_watches_of_many_nested_prefixes_keep_turns_short() -> None:
         assert Client(server).asks(b"watch 0 %b\n" % (b"a" * length)).startswith(b"WATCH ")
     server.backend.apply(*[Write(b"b" * 200, b"")] * 1000)
     assert lines_run(server.turn) < 100_000
+
+
+@pytest.mark.parametrize("prefixes", [[b"t%d/" % number for number in range(100)], [b"t"] * 100])
+def test_the_search_for_due_files_visits_each_file_once(prefixes: list[bytes]) -> None:
+    client = Client()
+    rules = b"".join(b'{"id":"r","prefix":"%b","days":1}\n' % each for each in prefixes)
+    client.asks(b"lifecycle s/ %d\n%b\n" % (len(rules), rules))
+    names = sorted(b"s/t%d/a" % number for number in range(100))
+    client.backend.apply(*(Write(name, b"") for name in names))
+    found = []
+    lines = lines_run(lambda: found.extend(filter(None, Due(client.backend.store, 0, 2**60).commands())))
+    assert [each.name for each in found] == names
+    assert lines < 100 * (300 + 15 * prefixes.count(prefixes[0]))
+
+
+def test_a_listing_of_the_past_skips_files_that_were_deleted_before_or_created_later() -> None:
+    client, names = Client(), [b"s/%04d" % number for number in range(2000)]
+    client.asks(b"keep 1 0 0 s/\nwrite s/z 0\n\nwrite s/0700x 0\n\n")
+    client.backend.apply(*(Write(name, b"") for name in names))
+
+    def check(at: int, expected: list[str]) -> None:
+        lines = client.asks(b"past %d 9 0 s/ s/\n" % at).splitlines()[1:-1]
+        assert [json.loads(line)["name"] for line in lines] == expected
+
+    assert lines_run(lambda: check(2, ["s/0700x", "s/z"])) < 20 * len(names)
+    client.asks(b"delete-all s/0\ndelete-all s/1\n")
+    assert lines_run(lambda: check(client.backend.store.version, ["s/z"])) < 20 * len(names)
+    check(3, ["s/0000", "s/0700x", "s/z"])

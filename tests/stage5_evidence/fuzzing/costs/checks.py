@@ -7,6 +7,7 @@ import tracemalloc
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from fileserver.server.service.scheduler import processor_us
 from tests.stage5_evidence.fuzzing.costs.meter import Meter, experiment, weighing
 from tests.stage5_evidence.fuzzing.costs.recipes import JOBS, Recipe
 from tests.stage5_evidence.fuzzing.costs.subject import Subject
@@ -58,7 +59,7 @@ class Weights(NamedTuple):
 def work_in(subject: Subject, step: str) -> Work:
     """Run a step and count its lines."""
     meter, version = Meter(), subject.store.version
-    subject.take_turn = meter.run
+    subject.take_turn, subject.work_us = meter.run, meter.work_us
     subject.run(step)
     return Work(meter, subject.charged, subject.sent_bytes + subject.answer_bytes, subject.store.version - version)
 
@@ -84,7 +85,7 @@ def longest_turn_ms(recipe: Recipe) -> float:
         turn()
         seconds.append(time.thread_time() - started)
 
-    subject.take_turn = timed
+    subject.take_turn, subject.work_us = timed, processor_us
     subject.run(recipe.steps[-1])
     return 1000 * max(seconds)
 

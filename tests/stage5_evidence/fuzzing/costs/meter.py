@@ -17,6 +17,8 @@ from typing import Any, Final
 
 EXPERIMENT_SECONDS: Final = 6
 EXPERIMENT_BYTES: Final = 512 << 20
+_LINES_PER_US: Final = 10
+_WATCHDOG: Final = "experiment.<locals>.watchdog"
 _LOOK_SECONDS: Final = 0.05
 
 
@@ -45,9 +47,14 @@ class Meter:
             turn()
         finally:
             sys.settrace(other_tracer)
-        counts.pop("experiment.<locals>.watchdog", None)
+        counts.pop(_WATCHDOG, None)
         before, self.lines = self.lines, sum(counts.values())
         self.longest_turn = max(self.longest_turn, self.lines - before)
+
+    def work_us(self) -> int:
+        """Read a clock that follows the counted lines."""
+        counts = self.by_function
+        return (sum(counts.values()) - counts.get(_WATCHDOG, 0)) // _LINES_PER_US
 
     def hottest(self, usual: Meter | None = None) -> str:
         """Return the function with the most lines, beyond those of another measurement."""

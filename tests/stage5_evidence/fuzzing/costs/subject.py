@@ -22,6 +22,7 @@ _DATE_US: Final = 1_800_000_000_000_000
 _FILE_BYTES_MAX: Final = 1 << 30
 _HISTORY_BYTES: Final = 1 << 16
 """Small, so that the history's own limit doesn't look like growth."""
+_FREE_BYTES: Final = 48 << 20
 _RECEIVED_AT_ONCE: Final = 1 << 16
 
 
@@ -49,6 +50,8 @@ class Subject:
         self.store: Final = Store(History(_HISTORY_BYTES))
         self.take_turn: Callable[[Callable[[], object]], object] = lambda turn: turn()
         """Replace this to measure the turns."""
+        self.work_us: Callable[[], int] = lambda: 0
+        """The scheduler's work clock. Replace this by one that follows what is measured."""
         self.sent_bytes = self.answer_bytes = self.charged = 0
         """These and `is_refused` describe the last step. Both the scheduler and the store charge."""
         self.is_refused = False
@@ -57,10 +60,15 @@ class Subject:
         self._backend = backend = AloneBackend(self._now, self._wake, self.store, _FILE_BYTES_MAX)
         date = ClusterDate(self.store, lambda: _DATE_US + self._now_us, self._now, backend.clock_us)
         backend._date = date  # noqa: SLF001 - the machine's date would make runs differ
-        self._service = service = Service(backend, self._now, self._wake)
+        self._service = service = Service(
+            backend, self._now, self._wake, work_us=self._work, free_bytes=lambda: _FREE_BYTES
+        )
         service.scheduler.end_turn = partial(self._note_charge, service.scheduler.end_turn)
         self._client = LineConversation(service, self._wake, "", _FILE_BYTES_MAX)
-        jobs = backend.pruner(_sleep).run(), compactor.Compactor(service, _Signal, _sleep, lambda: True).run()
+        jobs = (
+            backend.pruner(service.scheduler, _sleep).run(),
+            compactor.Compactor(service, _Signal, _sleep, lambda: True).run(),
+        )
         self._due_us = {job: job.send(None) for job in jobs}
         for step in steps:
             self.run(step)
@@ -145,6 +153,9 @@ class Subject:
     def _note_charge(self, end_turn: Callable[[Account], object], account: Account) -> object:
         self.charged += account.cost
         return end_turn(account)
+
+    def _work(self) -> int:
+        return self.work_us()
 
     def _now(self) -> int:
         return self._now_us
