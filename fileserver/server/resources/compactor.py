@@ -77,7 +77,7 @@ class Compactor:
             is_sealed = store.sealer.next_number and not store.is_migrating
             if is_sealed and self._is_leader() and (names := [*islice(store.table.reshaped, _FILES_AT_ONCE)]):
                 pause_us = BUSY_LOOK_US
-                for name in names:
+                for name in self._service.scheduler.slice_of(names):
                     if not self._is_leader() or not await self._look_at(name):
                         pause_us = LOOK_US
                         break

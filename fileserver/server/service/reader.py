@@ -69,9 +69,6 @@ from fileserver.store.queries.listings import find_version
 from fileserver.store.queries.past import Past
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
-_NAMES_SEARCHED_PER_COST: Final = 12
-_VERSIONS_SEARCHED_PER_COST: Final = 250
-_PIECES_SEARCHED_PER_COST: Final = 6
 _LOCATED_MAX: Final = 5000
 """More than the largest file has whole blobs. Listing that many takes about 10 ms."""
 
@@ -148,26 +145,6 @@ class Reader:
                 return self._administer(caller, query) or DONE
             case _:
                 assert_never(query)
-
-    def search_cost(self, query: object) -> int:
-        """Return what a query costs in addition because it searches the history, or the pieces of a file."""
-        history = self._store.history
-        changes = history.next_version - history.first_with_content
-        if isinstance(query, Info) and query.is_replaced:
-            return changes // _NAMES_SEARCHED_PER_COST
-        if not isinstance(query, Read | ReadRange | Locate | Info):
-            return 0
-        version, file, cost = query.version, self._store.lookup(query.name), 0
-        if isinstance(version, int) and version and (file is None or file.version != version):
-            if kept := self._past.version(query.name, version, with_content=False):
-                file = kept
-            elif not history.has_content(version):
-                cost = changes // _VERSIONS_SEARCHED_PER_COST
-            elif not isinstance(query, Read):  # The details are with a later change.
-                cost = (history.next_version - version) // _VERSIONS_SEARCHED_PER_COST
-        if file is not None and not isinstance(query, Info):
-            cost += len(pieces_of(file.content)) // _PIECES_SEARCHED_PER_COST
-        return cost
 
     def forget_status(self) -> None:
         """Compute the status anew for the next query. Those of one barrier share it, since thousands may ask."""

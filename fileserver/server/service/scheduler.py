@@ -18,7 +18,7 @@ all debts are forgiven, and heavy clients take turns as fast as they can until t
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final, TypeAlias, TypeVar
 
@@ -151,12 +151,15 @@ class Scheduler:
 
     def take(self, units: Iterator[_T], count_max: int | None = None) -> list[_T]:
         """Run units for one slice of time, and return their results: at least one, unless none is left."""
-        results, until_us = [], self.work_us() + SLICE_US
-        for result in islice(units, count_max):
-            results.append(result)
+        return [*self.slice_of(islice(units, count_max))]
+
+    def slice_of(self, items: Iterable[_T]) -> Iterator[_T]:
+        """Yield items until making and handling them has taken one slice of time."""
+        until_us = self.work_us() + SLICE_US
+        for item in items:
+            yield item
             if self.work_us() >= until_us:
-                break
-        return results
+                return
 
     def note_remote_changes(self, count: int) -> None:
         """Count changes that came through other servers as light turns, since their clients are slowed down too."""
