@@ -37,8 +37,6 @@ ZEROS_MAX: Final = 16 << 30
 """The most zeros that one command can add to a file. That is enough for the largest file."""
 PREFIXES_MAX: Final = 10
 """The most commands of one proposal that work on a prefix."""
-STEPS_MAX: Final = 500_000
-"""Limits how many pieces of files one proposal can go through, and how many names it can search."""
 
 
 class Declaration(NamedTuple):
@@ -645,6 +643,13 @@ class RemoveDue:
     upload: bytes = b""
 
 
+@command(62, "confirm memory", since=4)
+class ConfirmMemory:
+    """Note that a server had memory left after this many new bytes (:mod:`fileserver.store.meter`)."""
+
+    total_bytes: int
+
+
 @command(71, "note erased", since=4)
 class NoteErased:
     """Note how many purges a server has erased from its directory (:mod:`fileserver.store.tables.purges`)."""
@@ -778,6 +783,7 @@ Command: TypeAlias = (
     | ForgetContent
     | ForgetDeleted
     | NoteErased
+    | ConfirmMemory
     | RemoveDue
     | Compact
     | StagePiece

@@ -7,6 +7,15 @@ Theory of operation
     Charging only counts, so a table can charge in the middle of a change, and so can a query. The budget is checked
     between the commands and the files of a proposal, where nothing has changed yet. So any one file can be changed.
 
+    Three bounds refuse nothing:
+
+    * Long `Work` pauses after each slice, so that the server can send heartbeats. Pauses affect no result.
+    * A batch ends once it has used `BATCH_STEPS_MAX`. Its other proposals are *postponed*: they get no result, and
+      their server proposes them again. So other changes don't wait for long.
+    * Proposals that copy content are also postponed once `UNCONFIRMED_BYTES_MAX` new bytes have been made since a
+      server last confirmed that it has memory left. So all entries in flight, however many, add at most that much and
+      one proposal to what they carry.
+
 Invariants
     Charges decide results. They follow from the replicated state alone, and never from caches, from the history, or
     from how a server has divided an index. Once a cluster version is released, its charges never change.
@@ -14,26 +23,52 @@ Invariants
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Generator
+from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
 from fileserver.model.errors import OVERLOADED, Invalid, Reason
 from fileserver.store.refused import Refused
 
-STEPS_MAX: Final = 1_000_000
+T = TypeVar("T")
+Work: TypeAlias = Generator[None, None, T]
+"""Yields wherever the server may pause, and returns its result. Nothing else changes the store during a pause."""
+
+STEPS_MAX: Final = 5_000_000
 NEW_BYTES_MAX: Final = 128 << 20
 """The budget of a proposal. A transaction can copy one piece with each of its commands."""
+BATCH_STEPS_MAX: Final = 1_000_000
+UNCONFIRMED_BYTES_MAX: Final = 64 << 20
 _VERSION_3_STEPS_MAX: Final = 500_000
 _VERSION_3_LIGHT_STEPS_MAX: Final = 100
 
 
+def finish(work: Work[T]) -> T:
+    """Do work without any pause."""
+    try:
+        while True:
+            next(work)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+
+
 @attrs.define(eq=False)
 class Meter:
-    """What the current proposal has cost so far."""
+    """What commands have cost."""
 
     steps: int = 0
     new_bytes: int = 0
+    """These two are for the current proposal."""
+    batch_steps: int = 0
+    """The steps of the batch's earlier proposals."""
+    total_bytes: int = 0
+    confirmed_bytes: int = 0
+    """The new bytes of all proposals so far, and how many of them a check of the memory has seen. Both are saved."""
+    slice_steps: int = 20_000
+    slice_files: int = 50
+    """The work between two pauses, which takes a few milliseconds."""
     is_enforced: bool = False
     """False before cluster version 4."""
     _version_3_steps: int = 0
@@ -41,7 +76,7 @@ class Meter:
 
     def begin_batch(self) -> None:
         """Renew the budget of a batch."""
-        self._version_3_batch_steps = 0
+        self.batch_steps = self._version_3_batch_steps = 0
 
     def begin_proposal(self) -> None:
         """Renew the budget of a proposal."""
@@ -61,6 +96,19 @@ class Meter:
         """Refuse the proposal if its budget is spent. Call this only while the proposal has changed nothing."""
         if self.is_spent:
             raise Refused(Invalid(Reason.TOO_MUCH_WORK))
+
+    def postpones(self, *, copies: bool) -> bool:
+        """Return whether the next proposal has to wait for another batch."""
+        return self.is_enforced and (self.batch_steps > BATCH_STEPS_MAX or (copies and self.awaits_confirmation))
+
+    @property
+    def awaits_confirmation(self) -> bool:
+        """Whether no content is copied until a server has checked its memory."""
+        return self.total_bytes - self.confirmed_bytes > UNCONFIRMED_BYTES_MAX
+
+    def confirm(self, total_bytes: int) -> None:
+        """Note that a server had memory left when `total_bytes` had this value."""
+        self.confirmed_bytes = max(self.confirmed_bytes, min(total_bytes, self.total_bytes))
 
     def limit_as_version_3(self, steps: int) -> None:
         """Apply the limits of cluster version 3, which counts only some of the work."""

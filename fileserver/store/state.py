@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import chain
+from typing import Final
 
 import attrs
 
@@ -11,7 +12,7 @@ from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
 from fileserver.model.files import Name
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.content.blob_table import Sealer
-from fileserver.store.meter import Meter
+from fileserver.store.meter import Meter, Work, finish
 from fileserver.store.tables.bucket_table import BucketTable
 from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.clients import ClientTable
@@ -25,6 +26,8 @@ from fileserver.store.tables.multipart_table import MultipartTable, UploadChange
 from fileserver.store.tables.purges import Purges
 from fileserver.store.tables.staging_table import StagingTable
 from fileserver.store.tables.users import UserTable
+
+_STEPS_PER_UPLOAD: Final = 20
 
 
 @attrs.define(eq=False)
@@ -91,15 +94,24 @@ class State:
 
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
         """Replace the limits for the files, kept versions and uploads with a prefix; without any, remove the quota."""
-        self.table.set_quota(prefix, bytes_max, files_max)
+        finish(self.count_quota(prefix, bytes_max, files_max))
+
+    def count_quota(self, prefix: Name, bytes_max: int, files_max: int) -> Work[None]:
+        """Do what `set_quota` does, with pauses."""
+        yield from self.table.set_quota(prefix, bytes_max, files_max)
         if quota := self.table.quotas.by_prefix.get(prefix):
             files, charged_bytes = self.kept.charges(prefix)
             quota.used_bytes += charged_bytes
             quota.used_files += files
-            for upload in self.multipart.scan((prefix,)):
+            for count, upload in enumerate(self.multipart.scan((prefix,)), 1):
                 quota.used_bytes += upload.size
                 quota.used_files += upload.files
-                quota.unused_bytes += sum(size for _, size in unused_growth_of((None, upload), self.table.quotas))
+                if upload.parts:
+                    quota.unused_bytes += sum(size for _, size in unused_growth_of((None, upload), self.table.quotas))
+                self.meter.charge(_STEPS_PER_UPLOAD + len(upload.parts))
+                if not count % self.meter.slice_files or len(upload.parts) > self.meter.slice_files:
+                    yield
+            self.meter.charge(quota.used_files)
 
     def quota_error(self, prefixes: Iterable[Name]) -> Error:
         """Return the error for a change that exceeds these quotas."""

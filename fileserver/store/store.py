@@ -30,6 +30,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from hashlib import blake2b
+from io import BytesIO
 from typing import Final
 
 import attrs
@@ -64,6 +65,7 @@ from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.released.history import forget_removed_blobs
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
+from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
 from fileserver.store.tables.files.views import StoreView
@@ -73,6 +75,7 @@ from fileserver.store.tables.kept.version_table import Change
 
 EXPIRED_AT_ONCE: Final = 250
 """Files that expire in one step, which takes about 2 ms."""
+_TRIMMED_AT_ONCE: Final = 500
 _SEARCHED_AT_ONCE: Final = 5000
 
 
@@ -84,6 +87,11 @@ class Store(State):
     """Set while many files expire in steps."""
     _migration: Iterator[None] | None = attrs.field(default=None, init=False, repr=False)
     """The remaining steps while the large files from before an upgrade are sealed. Nothing else changes meanwhile."""
+    is_halfway: bool = attrs.field(default=False, init=False)
+    """Whether a batch has paused, perhaps in the middle of a transaction. No client may see the store then."""
+    _work: Work[Sequence[Result]] | None = attrs.field(default=None, init=False, repr=False)
+    _charges: tuple[int, int] = attrs.field(default=(0, 0), init=False, repr=False)
+    _early_results: Sequence[Result] | None = attrs.field(default=None, init=False, repr=False)
 
     # Changes
 
@@ -98,6 +106,35 @@ class Store(State):
         Raises:
             BadBatch: the payload isn't a valid batch. Nothing was changed, not even the clock.
         """
+        return finish(self._apply(clock_us, session, payload, may_postpone=False))
+
+    def apply_slice(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result] | None:
+        """Execute a batch of the log as `apply` does, but within the bounds of :mod:`fileserver.store.meter`.
+
+        Return None after a slice of a long batch: call this again with the same arguments, before any other change.
+        The results end before the first proposal that is postponed.
+        """
+        results, meter = self._early_results, self.meter
+        if results is not None:
+            self._early_results = None
+            return results
+        work = self._work or self._apply(clock_us, session, payload, may_postpone=True)
+        meter.steps, meter.new_bytes = self._charges  # A background job may have charged the meter meanwhile.
+        self._work, self.is_halfway = None, False
+        try:
+            next(work)
+        except StopIteration as stop:
+            results = stop.value
+        else:
+            self._work, self.is_halfway, self._charges = work, True, (meter.steps, meter.new_bytes)
+        return results
+
+    def _finish_batch(self) -> None:
+        """Apply the rest of a batch at once, and keep the results for the next call of `apply_slice`."""
+        while self.is_halfway:
+            self._early_results = self.apply_slice(0, 0, BytesIO())
+
+    def _apply(self, clock_us: int, session: int, payload: Payload, *, may_postpone: bool) -> Work[Sequence[Result]]:
         batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
         if self.cluster_version >= VERSION_4:
@@ -105,8 +142,9 @@ class Store(State):
         elif batch.date_us:
             self.date_us, self.dated_clock_us = batch.date_us, self.clock_us
         self.first_date_us = self.first_date_us or batch.date_us
-        results = execute_batch(self, session, batch)
-        self.history.trim(self.clock_us)
+        results = yield from execute_batch(self, session, batch, may_postpone=may_postpone)
+        while not self.history.trim(self.clock_us, slots_max=_TRIMMED_AT_ONCE):
+            yield
         if self.purges.pending:
             self.purges.step(self.history)
         return results
@@ -123,17 +161,17 @@ class Store(State):
                 self._expire(due)
             self._totals_before_expiry = None
             while self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
-                self.change_upload((abandoned, self._extended(abandoned)))
+                self.change_upload((abandoned, self._extended(abandoned, clock_us)))
             if self.stagings.deadlines:
                 self.stagings.expire(clock_us)
             if self.history.next_trim_us() is not None:
                 self.history.trim(clock_us)
 
-    def _extended(self, upload: MultipartUpload) -> MultipartUpload | None:
+    def _extended(self, upload: MultipartUpload, clock_us: int) -> MultipartUpload | None:
         """Return an idle upload with a new deadline if a lifecycle rule ends it, since S3 has announced that date."""
         if self.cluster_version < VERSION_4 or abort_date_us(self, upload) is None:
             return None
-        return upload._replace(deadline_us=deadline_after(ABANDONED_SECONDS, self.clock_us))
+        return upload._replace(deadline_us=deadline_after(ABANDONED_SECONDS, clock_us))
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """Prepare for `advance` if many files are due by ``clock_us``: expire some of them, and return False.
@@ -149,6 +187,9 @@ class Store(State):
             for _ in self._migration:
                 return False
             self._migration = None
+        if self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
+            self.change_upload((abandoned, self._extended(abandoned, clock_us)))  # It may have 10,000 parts.
+            return False
         if not self.table.may_expire or self.table.count_due(clock_us) <= EXPIRED_AT_ONCE:
             return True
         self._totals_before_expiry = self._totals_before_expiry or self._totals()
@@ -179,7 +220,7 @@ class Store(State):
         if self.cluster_version == BLOBS_SINCE < cluster_version:
             forget_removed_blobs(self.history)
         self.cluster_version = cluster_version
-        self.history.replaced.records_details = cluster_version >= VERSION_4
+        self.history.replaced.records_details = self.meter.is_enforced = cluster_version >= VERSION_4
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:
@@ -320,6 +361,8 @@ class Store(State):
             text += f" {self.buckets.digest:x}"
         if self.locks.leases:
             text += f" {self.locks.digest:x}"
+        if self.meter.total_bytes:
+            text += f" {self.meter.total_bytes} {self.meter.confirmed_bytes}"
         if self.quotas:
             text += f" {sorted(self.table.limits())}"
         return blake2b(text.encode(), digest_size=16).hexdigest()
@@ -342,6 +385,7 @@ class Store(State):
 
     def begin_restore(self) -> StoreRestore:
         """Start to replace this store by a snapshot. The store doesn't change until the restore is finished."""
+        self._finish_batch()
         history = History(self.history.limit_bytes, self.history.changes_min)
         return StoreRestore(State(history, Sealer(self.sealer.table)), self._replace)
 
@@ -351,7 +395,7 @@ class Store(State):
         state.on_rules_changed = self.on_rules_changed
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
-        self._totals_before_expiry = self._migration = None
+        self._totals_before_expiry = self._early_results = self._migration = None
         self.upgrade(self.cluster_version)
         self.on_rules_changed()
 

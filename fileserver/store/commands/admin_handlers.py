@@ -2,7 +2,16 @@
 
 from __future__ import annotations
 
-from fileserver.model.commands import BeginImport, Checkpoint, EndImport, ImportFile, RemoveUser, ReportDigest, SetUser
+from fileserver.model.commands import (
+    BeginImport,
+    Checkpoint,
+    EndImport,
+    ImportFile,
+    RemoveUser,
+    ReportDigest,
+    SetQuota,
+    SetUser,
+)
 from fileserver.model.contents import size_of
 from fileserver.model.errors import IMPORTING, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Origin, deadline_after, unfold_origin
@@ -10,6 +19,7 @@ from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import parameters, require_version
+from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.checkpoint import CheckpointState
@@ -25,6 +35,12 @@ def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
     else:
         state.users.remove(changes.rights, command.name)
     state.on_rules_changed()  # The permissions decide which rules a user sees.
+
+
+def set_quota(command: SetQuota, state: State) -> Work[int]:
+    """Replace or remove a quota."""
+    yield from state.count_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
+    return 0
 
 
 def begin_import(command: BeginImport, state: State) -> int:
@@ -72,10 +88,10 @@ def _has_yet_to_be_kept(command: ImportFile, state: State) -> bool:
     return has_rule and state.kept.index.next_of(command.name, command.version + 1) is None
 
 
-def end_import(command: EndImport, state: State) -> None:
+def end_import(command: EndImport, state: State) -> Work[int]:
     """Accept other changes again. The backup's users, quotas and rules take effect at the same instant."""
     if state.unfinished_import is None:
-        return
+        return 0
     if state.unfinished_import.backup != command.name:
         raise Refused(IMPORTING)
     try:
@@ -85,7 +101,7 @@ def end_import(command: EndImport, state: State) -> None:
     if settings.users:
         state.users.replace_all(settings.users)
     for quota in settings.quotas:
-        state.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
+        yield from state.count_quota(quota.prefix, quota.bytes_max, quota.files_max)
     for bucket in settings.rule_set.lifecycles if state.cluster_version >= VERSION_4 else ():
         state.kept.rules.lifecycles.pop(bucket, None)  # Loading would add to rules that were set before the restore.
         state.restored_us[bucket] = state.date_us
@@ -93,6 +109,7 @@ def end_import(command: EndImport, state: State) -> None:
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None
     state.on_rules_changed()
+    return 0
 
 
 def checkpoint(command: Checkpoint, state: State) -> None:

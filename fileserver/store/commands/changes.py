@@ -13,7 +13,7 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
 from heapq import merge
 from itertools import islice
@@ -52,6 +52,7 @@ from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
 from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, Source
 from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
+from fileserver.store.meter import T, Work
 from fileserver.store.queries.past import Past
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -65,6 +66,12 @@ LOOSE_ZEROS_MAX: Final = 1024
 _ZERO_EXTENTS_MAX: Final = 1024
 """A longer gap is made of a large blob of zeros instead of a small one."""
 _COPIED_PIECES_PER_STEP: Final = 64
+_STEPS_PER_EFFECT: Final = 250
+"""Includes the commit."""
+_STEPS_PER_ADMIN_COMMAND: Final = 2000
+_STEPS_PER_PART: Final = 10
+_BYTES_PER_NAME: Final = 1000
+_BYTES_PER_ATTRIBUTE: Final = 16
 _STEPS_PER_NAME: Final = 3
 _STEPS_PER_ATTRIBUTE: Final = 2
 
@@ -98,6 +105,7 @@ class Changes:
         self.session = session
         self.rights = rights
         self.client = client
+        self.meter = state.meter
         self.effects: list[Effect] = []
         self.upload_change: UploadChange | None = None
         self._state = state
@@ -142,7 +150,7 @@ class Changes:
         first = self._state.table.get(prefix)  # Such as a folder's marker, which saves the search.
         if first is not None and prefix not in overlay:
             return first
-        self.spend(_STEPS_PER_NAME * len(overlay))  # The search may skip each deleted file, and look at each new one.
+        self.charge(_STEPS_PER_NAME * len(overlay))  # The search may skip each deleted file, and look at each new one.
         for name in self._state.table.names_with(prefix):
             if file := self._lookup(name):
                 return file
@@ -158,6 +166,7 @@ class Changes:
             raise Refused(Invalid(Reason.TOO_MANY_PREFIXES, (PREFIXES_MAX,)))
         files = [*islice(self.scan(prefix), BY_PREFIX_FILES_MAX + 1)]
         self._selected += len(files)
+        self.meter.charge(_STEPS_PER_NAME * len(files))
         if self._selected > BY_PREFIX_FILES_MAX:
             raise Refused(Invalid(Reason.TOO_MANY_FILES, (BY_PREFIX_FILES_MAX,)))
         return files
@@ -168,7 +177,7 @@ class Changes:
         """Create or replace a file, and return it. The attributes must be those that came with this content."""
         old, layout = self.open(name), None
         if type(content) is tuple:
-            self.spend(len(content))
+            self.charge(len(content))
             content = self._state.sealer.seal(content)
             layout = self._new_layout(content)
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us, origin)
@@ -217,7 +226,7 @@ class Changes:
 
     def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
         layout = self._known_layout(name, file) if type(new.content) is tuple else None
-        self._add(WRITE, target, self.open(target), new, layout).source = Source(name, file, is_moved)
+        self._add(WRITE, target, self.open(target), new, layout, is_link=True).source = Source(name, file, is_moved)
         return new
 
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
@@ -382,11 +391,28 @@ class Changes:
         return self._known_layout(name, file) or Layout.of(file.content)
 
     def _add(
-        self, kind: EventKind | None, name: Name, old: File | None, new: File | None, layout: Layout | None = None
+        self,
+        kind: EventKind | None,
+        name: Name,
+        old: File | None,
+        new: File | None,
+        layout: Layout | None = None,
+        *,
+        is_link: bool = False,
     ) -> Effect:
+        meter = self._state.meter
+        if len(self.effects) > 1:  # A rename has two effects.
+            meter.check_budget()
+        meter.steps += _STEPS_PER_EFFECT
+        if new is not None and old is not None and new.origin and new.content is not old.content and not is_link:
+            meter.new_bytes += min(new.size, PIECE_BYTES)  # An edit copies at most the loose piece that it touches.
+            meter.steps += len(pieces_of(new.content)) // _COPIED_PIECES_PER_STEP
+        elif is_link:
+            meter.new_bytes += _BYTES_PER_NAME + len(name)
         # The steps decide results, and release 0.4.0 counts an origin as an attribute.
         if new is not None and new.attributes and (count := len(new.attributes) + bool(new.origin)) > FEW_ATTRIBUTES:
-            self.spend(_STEPS_PER_ATTRIBUTE * count)
+            self.charge(_STEPS_PER_ATTRIBUTE * count)
+            meter.new_bytes += _BYTES_PER_ATTRIBUTE * count
         self._version += kind is not None
         self._overlay[name] = new
         if layout is not None:
@@ -395,12 +421,25 @@ class Changes:
         self.effects.append(effect := Effect(kind, self._version, name, old, new, old_layout, layout))
         return effect
 
+    def for_each(self, items: Iterable[T], action: Callable[[T], object]) -> Work[None]:
+        """Do something for many files or versions, with pauses."""
+        meter = self._state.meter
+        paused_at = meter.steps
+        for count, item in enumerate(items, 1):
+            action(item)
+            if not count % meter.slice_files or meter.steps - paused_at >= meter.slice_steps:
+                paused_at = meter.steps
+                yield
+
+    def charge(self, steps: int) -> None:
+        """Charge work that cluster version 3 has counted too."""
+        self._state.meter.charge(steps)
+        self.spend(steps)
+
     def spend(self, steps: int) -> None:
-        """Count names, pieces or attributes that a command is about to go through. Any one file is allowed."""
-        state = self._state
-        state.meter.charge(steps)
-        if state.cluster_version >= BOUNDED_WORK_SINCE:
-            state.meter.limit_as_version_3(steps)
+        """Count steps against the limits of cluster version 3. The amounts must never change."""
+        if self._state.cluster_version == BOUNDED_WORK_SINCE:
+            self._state.meter.limit_as_version_3(steps)
 
     def _authorize(self, name: Name, prefixes: tuple[Name, ...]) -> None:
         if not name.startswith(prefixes):
@@ -421,6 +460,7 @@ class Changes:
         upload = self._find_upload(name, upload_id)
         if upload is None:
             raise Refused(NO_UPLOAD)
+        self.meter.charge(_STEPS_PER_EFFECT + _STEPS_PER_PART * len(upload.parts))
         return upload
 
     def begin_upload(self, name: Name, upload_id: bytes, attributes: Attributes) -> None:
@@ -443,6 +483,7 @@ class Changes:
     def limit_pieces(self, upload: MultipartUpload) -> None:
         """Refuse an upload that is too fragmented for its size. Each copy could double its pieces."""
         pieces = sum(len(pieces_of(part.content)) for part in upload.parts.values())
+        self.meter.charge(pieces)
         if pieces > pieces_max(upload) and self._state.cluster_version >= BOUNDED_WORK_SINCE:
             raise Refused(Invalid(Reason.TOO_MANY_PIECES, (pieces_max(upload),)))
 
@@ -460,6 +501,8 @@ class Changes:
 
     def state_as(self, role: Role, prefix: Name = b"") -> State:
         """Return the whole state if the author has a role."""
+        if role is Role.ADMIN or role is Role.OPERATOR:
+            self.meter.charge(_STEPS_PER_ADMIN_COMMAND)
         if role is Role.ADMIN:
             self._authorize(prefix, self.rights.admin)
         elif role is Role.USER:

@@ -5,7 +5,8 @@ Plain writes bypass this module. A new check or step also belongs in :mod:`files
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final, TypeAlias
 
 import attrs
@@ -16,6 +17,7 @@ from fileserver.model.users import Rights
 from fileserver.model.versions import VERSION_4
 from fileserver.store.content.layout import Layout
 from fileserver.store.content.undo import Range, undo_record
+from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.kept.version_table import Change
@@ -72,21 +74,23 @@ class Commit:
     _rights: Rights
     _client: bytes
 
-    def record(self, effects: Sequence[Effect], upload: UploadChange | None) -> None:
+    def record(self, effects: Sequence[Effect], upload: UploadChange | None) -> Work[None]:
         """Record all effects, or raise `Refused` and change nothing."""
         state = self._state
-        kept = self._kept_changes(effects) if state.kept.rules.by_prefix else ()
+        kept = (yield from self._kept_changes(effects)) if state.kept.rules.by_prefix else ()
         if state.table.quotas.by_prefix:
-            self._check_quotas(effects, kept, upload)
+            yield from self._check_quotas(effects, kept, upload)
         # Nothing may be refused from here on.
         if kept:
-            state.kept.record(kept)
+            yield from keep_versions(state, iter(kept))
         if upload is not None:
             state.change_upload(upload)
         if effects:
-            self.apply(effects)
+            yield from self.apply(effects)
 
-    def _check_quotas(self, effects: Sequence[Effect], kept: Sequence[Change], upload: UploadChange | None) -> None:
+    def _check_quotas(
+        self, effects: Sequence[Effect], kept: Sequence[Change], upload: UploadChange | None
+    ) -> Work[None]:
         quotas, growth = self._state.table.quotas, []
         for effect in effects:
             old, new = effect.old, effect.new
@@ -95,7 +99,10 @@ class Commit:
                 size += _unused_in(effect.new_layout) - _unused_in(effect.old_layout)
             growth.append((effect.name, size, bool(new) - bool(old)))
         if kept:
-            growth += self._state.kept.growth(kept)
+            for count, each in enumerate(self._state.kept.growth(kept), 1):
+                growth.append(each)
+                if not count % self._state.meter.slice_files:
+                    yield
         if upload is not None:
             growth += growth_of(upload)
             growth += [(name, size, 0) for name, size in unused_growth_of(upload, quotas)]
@@ -111,7 +118,7 @@ class Commit:
 
     # Kept versions
 
-    def _kept_changes(self, effects: Sequence[Effect]) -> list[Change]:
+    def _kept_changes(self, effects: Sequence[Effect]) -> Work[list[Change]]:
         """Return the effects that take a version. Call this before the table changes.
 
         A patch joins the change of its file before it, so that no rule keeps a database in the middle of a commit.
@@ -121,7 +128,9 @@ class Commit:
         changes: dict[int, Change] = {}
         edits: dict[int, list[Effect] | None] = {}  # All that make up a change; None if it includes a write.
         renames: dict[int, Source] = {}
-        for effect in effects:
+        for count, effect in enumerate(effects, 1):
+            if not count % state.meter.slice_files:
+                yield
             if effect.kind is None:
                 continue
             version, old, new, source = effect.version, effect.old, effect.new, effect.source
@@ -143,17 +152,21 @@ class Commit:
                     is_append = earlier.is_append and change.is_append
                     change = earlier._replace(new=new, version=version, is_append=is_append, only_times=False)
             changes[version] = change
-        for version, own in edits.items():
+        for count, (version, own) in enumerate(edits.items(), 1):
+            if not count % state.meter.slice_files:
+                yield
             if own is not None:
                 changes[version] = self._with_undo(changes[version], own)
-        return self._with_renames(changes, renames) if renames else [*changes.values()]
+        return (yield from self._with_renames(changes, renames)) if renames else [*changes.values()]
 
-    def _with_renames(self, changes: dict[int, Change], renames: dict[int, Source]) -> list[Change]:
+    def _with_renames(self, changes: dict[int, Change], renames: dict[int, Source]) -> Work[list[Change]]:
         """Mark the changes whose old content is charged under its new name."""
-        can_pass_charge = self._state.kept.can_pass_charge
-        renamed = {
-            it.file.version for version, it in renames.items() if can_pass_charge(it.name, changes[version].name)
-        }
+        state, renamed = self._state, set()
+        for count, (version, source) in enumerate(renames.items(), 1):
+            if not count % state.meter.slice_files:
+                yield
+            if state.kept.can_pass_charge(source.name, changes[version].name):
+                renamed.add(source.file.version)
         return [it._replace(is_renamed=True) if it.old and it.old.version in renamed else it for it in changes.values()]
 
     def _with_undo(self, change: Change, edits: list[Effect]) -> Change:
@@ -168,7 +181,7 @@ class Commit:
 
     # The history and the table
 
-    def apply(self, effects: Sequence[Effect]) -> None:
+    def apply(self, effects: Sequence[Effect]) -> Work[None]:
         """Change the history and the table, without checking quotas or keeping versions."""
         state = self._state
         history, table = state.history, state.table
@@ -178,7 +191,9 @@ class Commit:
         for effect in effects:
             if effect.source and effect.source.is_moved:
                 moved[effect.source.name, effect.source.file.version] = None
-        for effect in effects:
+        for count, effect in enumerate(effects, 1):
+            if not count % state.meter.slice_files:
+                yield
             if effect.kind is not None:
                 self._add_to_history(effect, moved)
             if effect.new is not None:
@@ -213,6 +228,15 @@ class Commit:
         if (lineage := moved.get((name, file.version), 0)) is None:
             lineage = moved[name, file.version] = self._state.history.detach(name, file)
         return lineage
+
+
+def keep_versions(state: State, changes: Iterator[Change]) -> Work[None]:
+    """Record changes in the kept versions."""
+    count = state.meter.slice_files
+    while some := [*islice(changes, count)]:
+        state.kept.record(some)
+        if len(some) == count:
+            yield
 
 
 def _unused_in(layout: Layout | None) -> int:

@@ -14,14 +14,35 @@ Theory of operation
 
 from __future__ import annotations
 
-import gc
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
+from typing import Final
 
-from fileserver.model.commands import Aborted, CheckLease, Command, Proposal, Result, Staged
+from fileserver.model.commands import (
+    Aborted,
+    Append,
+    CheckLease,
+    Command,
+    Copy,
+    CopyPart,
+    CopyVersion,
+    Extend,
+    Fetch,
+    Patch,
+    Prepend,
+    Proposal,
+    RemoveDue,
+    RenameAll,
+    Result,
+    Revert,
+    RevertAll,
+    SetAttributes,
+    Staged,
+    Truncate,
+)
 from fileserver.model.contents import Content, pieces_of, size_of, slice_of
-from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST
+from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.files import File
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, Rights
 from fileserver.model.values import replace
@@ -32,27 +53,60 @@ from fileserver.store.commands.handlers import handle
 from fileserver.store.commands.lock_handlers import note_transaction
 from fileserver.store.commands.shortcut import client_key, write_all
 from fileserver.store.formats.writes import Writes
+from fileserver.store.meter import Meter, Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 
+_STEPS_PER_COMMAND: Final = 50
+_RESULTS: Final = (int, File)
+_COPYING: Final = frozenset(
+    (Append, Extend, Prepend, Patch, Truncate, SetAttributes, Copy, CopyVersion, CopyPart, RenameAll, Revert, RevertAll)
+)
+"""The commands that can take much more memory than their requests."""
+_NEVER_POSTPONED: Final = (Fetch, RemoveDue)
+"""One request of memcached fetches several files at one instant. The pruner limits its own batches."""
 
-def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
-    """Execute a batch, and return a result for each proposal."""
+
+def execute_batch(
+    state: State, session: int, batch: Sequence[Proposal | Writes], *, may_postpone: bool
+) -> Work[Sequence[Result]]:
+    """Execute a batch, and return a result for each proposal up to the first that is postponed."""
     results: list[Result] = []
-    state.meter.begin_batch()
+    meter, paused_at = state.meter, 0
+    meter.begin_batch()
     for item in batch:
         if isinstance(item, Proposal):
-            results.append(execute(state, session, item))
-        elif (versions := write_all(state, item)) is None:
-            results += [execute(state, session, proposal) for proposal in item.proposals()]
+            proposals = [item]
+        elif (versions := (yield from write_all(state, item))) is None:
+            proposals = item.proposals()
         elif len(batch) == 1:
             return versions
         else:
             results += versions
+            meter.batch_steps += _STEPS_PER_COMMAND * len(versions)
+            continue
+        for proposal in proposals:
+            if may_postpone and meter.postpones(copies=True) and _is_postponed(proposal, meter):
+                return results
+            if meter.batch_steps - paused_at >= meter.slice_steps:
+                paused_at = meter.batch_steps
+                yield
+            results.append((yield from execute(state, session, proposal)))
+            meter.batch_steps += meter.steps + _STEPS_PER_COMMAND
     return results
 
 
-def execute(state: State, session: int, proposal: Proposal) -> Result:
+def may_copy(proposal: Proposal) -> bool:
+    """Return whether a proposal has to wait while the meter awaits a confirmation."""
+    return not _COPYING.isdisjoint(map(type, proposal.commands))
+
+
+def _is_postponed(proposal: Proposal, meter: Meter) -> bool:
+    can_wait = proposal.is_transaction or not isinstance(proposal.commands[0], _NEVER_POSTPONED)
+    return can_wait and meter.postpones(copies=may_copy(proposal))
+
+
+def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
     """Execute a proposal, and return its result."""
     state.meter.begin_proposal()
     author, once, staged = proposal.author or ANONYMOUS, proposal.once, proposal.staged
@@ -69,20 +123,17 @@ def execute(state: State, session: int, proposal: Proposal) -> Result:
         state, session, rights, recorded_name, is_staging_lost=filled is None, keeps_access=proposal.keeps_access
     )
     result: Result
-    # A change of a whole folder makes many objects that end with it. They would set off a search of the whole heap.
-    collects = gc.isenabled()
-    gc.disable()
     try:
         if proposal.is_transaction:
-            result = _run_transaction(state, filled or proposal.commands, changes)
+            result = yield from _run_transaction(state, filled or proposal.commands, changes)
         else:
-            result = handle((filled or proposal.commands)[0], changes)
-            Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
+            outcome = handle((filled or proposal.commands)[0], changes)
+            result = outcome if isinstance(outcome, _RESULTS) else (yield from outcome)
+            yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
     except Refused as refused:
         result = refused.error
-    finally:
-        if collects:
-            gc.enable()
+    if state.meter.new_bytes and state.meter.is_enforced and isinstance(result, _RESULTS):
+        state.meter.total_bytes += state.meter.new_bytes
     if once is not None and _is_final(result, rights):
         state.clients.record(
             client, once.number, result.version if isinstance(result, File) else result, state.clock_us
@@ -111,14 +162,21 @@ def _with_content(commands: Sequence[Command], staged: Staged, content: Content 
     )
 
 
-def _run_transaction(state: State, commands: Sequence[Command], changes: Changes) -> Result:
+def _run_transaction(state: State, commands: Sequence[Command], changes: Changes) -> Work[Result]:
     """Execute all commands or none. Raises Refused if the failure isn't caused by a specific command."""
     if not commands and changes.rights == NO_RIGHTS and state.cluster_version >= EMPTY_TRANSACTIONS_CHECKED_SINCE:
         raise Refused(DENIED)  # Otherwise the author could fill the client table.
-    aborted = None
+    aborted, meter, paused_at = None, state.meter, 0
     for position, command in enumerate(commands):
+        if meter.steps - paused_at >= meter.slice_steps:
+            paused_at = meter.steps
+            yield
+        if position and meter.is_spent:
+            return aborted or Aborted(Invalid(Reason.TOO_MUCH_WORK), position)
+        meter.steps += _STEPS_PER_COMMAND
         try:
-            handle(command, changes)
+            if not isinstance(outcome := handle(command, changes), _RESULTS):
+                yield from outcome
         except Refused as refused:
             if refused.error == DENIED:
                 return Aborted(DENIED, position)
@@ -127,7 +185,7 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
     if aborted is not None:
         return aborted
     try:
-        Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
+        yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
     except Refused as refused:
         return Aborted(refused.error, len(commands) - 1)
     if commands and type(commands[0]) is CheckLease:

@@ -20,6 +20,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.names import is_too_long
 from fileserver.store.commands.changes import Changes
+from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 
 
@@ -117,7 +118,7 @@ def rename(command: commands.Rename, changes: Changes) -> int:
     return version
 
 
-def rename_all(command: commands.RenameAll, changes: Changes) -> int:
+def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
     """Rename all files at once: where one prefix begins with the other, a file may take the name of another."""
     if not command.target:
         raise Refused(Invalid(Reason.EMPTY_PREFIX))
@@ -129,11 +130,15 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> int:
     if any(map(is_too_long, targets)):
         raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
     if command.target != command.name:
-        for target, (name, file) in targets.items():
-            changes.move(name, file, target)
-        for name, _ in files:
-            if name not in targets:
-                changes.delete(name)
+        yield from changes.for_each(targets, lambda target: changes.move(*targets[target], target))
+        yield from changes.for_each((name for name, _ in files if name not in targets), changes.delete)
+    return len(files)
+
+
+def delete_all(command: commands.DeleteAll, changes: Changes) -> Work[int]:
+    """Delete all files with a prefix."""
+    files = changes.select(command.name)
+    yield from changes.for_each((name for name, _ in files), changes.delete)
     return len(files)
 
 

@@ -6,6 +6,7 @@ from typing import assert_never
 
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION
+from fileserver.model.contents import size_of
 from fileserver.model.errors import WrongVersion
 from fileserver.model.files import File
 from fileserver.store.commands import admin_handlers, file_handlers, kept_handlers, memcached_handlers, upload_handlers
@@ -13,11 +14,12 @@ from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.compaction import compact
 from fileserver.store.commands.file_handlers import parameters, require_version, require_version_or_absence
 from fileserver.store.commands.lock_handlers import check_lease, resume_lease, set_lease, set_locks
+from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 
 
-def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: C901, PLR0915 - one case for each command
-    """Execute a command and return its result. Raises Refused."""
+def handle(command: commands.Command, changes: Changes) -> int | File | Work[int]:  # noqa: C901, PLR0915 - many cases
+    """Execute a command and return its result, or the work that leads to the result. Raises Refused."""
     match command:
         case commands.Cas():
             require_version_or_absence(changes.open(command.name), command.if_version)
@@ -63,10 +65,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: 
         case commands.RenameAll():
             return file_handlers.rename_all(command, changes)
         case commands.DeleteAll():
-            files = changes.select(command.name)
-            for name, _ in files:
-                changes.delete(name)
-            return len(files)
+            return file_handlers.delete_all(command, changes)
         case commands.BeginUpload():
             changes.begin_upload(command.name, command.upload, command.attributes)
         case commands.PutPart():
@@ -108,19 +107,18 @@ def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: 
             users.set_key(changes.rights, command.name, key, replaces=isinstance(command, commands.SetKey))
         case commands.SetBucket():
             buckets = changes.state_as(Role.ADMIN, command.name).buckets
+            changes.meter.charge(size_of(command.content))
             buckets.replace(command.name, parameters(command.content), command.if_checksum)
         case commands.SetTags():
             return file_handlers.set_tags(command, changes)
         case commands.SetQuota():
-            changes.state_as(Role.OPERATOR).set_quota(
-                command.name, max(command.bytes_max, 0), max(command.files_max, 0)
-            )
+            return admin_handlers.set_quota(command, changes.state_as(Role.OPERATOR))
         case commands.BeginImport():
             return admin_handlers.begin_import(command, changes.state_as(Role.OPERATOR))
         case commands.ImportFile():
             return admin_handlers.import_file(command, changes.state_as(Role.OPERATOR))
         case commands.EndImport():
-            admin_handlers.end_import(command, changes.state_as(Role.OPERATOR))
+            return admin_handlers.end_import(command, changes.state_as(Role.OPERATOR))
         case commands.Checkpoint():
             admin_handlers.checkpoint(command, changes.state_as(Role.OPERATOR))
         case commands.ReportDigest():
@@ -132,6 +130,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: 
             state.history.trim(state.clock_us, min(command.last_version, state.version))
         case commands.NoteErased():
             changes.state_as(Role.ANYONE).purges.note_erased(command.server_id, command.purges)
+        case commands.ConfirmMemory():
+            changes.meter.confirm(command.total_bytes)
         case commands.ForgetDeleted():
             changes.state_as(Role.ANYONE).history.forget_deleted(command.first_version, command.last_version)
         case commands.SetRule():
@@ -152,7 +152,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File:  # noqa: 
                 raise Refused(WrongVersion(current.version))
             return changes.mark_deleted(command.name)
         case commands.Purge():
-            return kept_handlers.purge(command, changes.state_as(Role.ADMIN, command.name))
+            return kept_handlers.purge(command, changes)
         case commands.DeleteVersion():
             kept_handlers.delete_version(command, changes)
         case commands.RemoveDue():

@@ -28,6 +28,7 @@ from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.commit import DELETE, WRITE, Commit, Effect, Source
 from fileserver.store.content.layout import Layout
 from fileserver.store.content.undo import needed_bytes
+from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -35,19 +36,23 @@ from fileserver.store.tables.kept.dump_view import UNBROKEN, is_charged_elsewher
 from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, PAST, TOMBSTONE, Row
 from fileserver.store.tables.purges import Purged
 
+_STEPS_PER_ROW: Final = 500
 _STATES: Final = frozenset(map(int, RuleState))
 _TRANSACTION_VERSIONS_MAX: Final = 2 * (BY_PREFIX_FILES_MAX + TRANSACTION_COMMANDS_MAX)
 """A rename takes two versions."""
 
 
-def revert_all(command: RevertAll, changes: Changes) -> int:
+def revert_all(command: RevertAll, changes: Changes) -> Work[int]:
     """Make the files with a prefix what they were at a version."""
     files = changes.differences(command.name, command.at)
-    for name, file in files:
+
+    def revert(name: Name, file: File | None) -> None:
         if file is None:
             changes.delete(name)
         else:
             changes.revert(name, file, 0)  # The expiry may be part of the damage.
+
+    yield from changes.for_each(files, lambda each: revert(*each))
     return len(files)
 
 
@@ -101,6 +106,7 @@ def set_lifecycle(command: SetLifecycle, state: State) -> None:
 
 def _remove_for_good(row: Row, state: State) -> None:
     """Remove a row, and keep the history from offering the same version."""
+    state.meter.charge(_STEPS_PER_ROW)
     state.kept.remove(row)
     # `until` is where a transaction begins, and the history may still have the later change that replaced the row.
     replaced_by = row.until + _TRANSACTION_VERSIONS_MAX if row.until else state.version
@@ -126,8 +132,9 @@ def _erase(purged: Purged, state: State) -> None:
         table.reshaped[name] = None
 
 
-def purge(command: Purge, state: State) -> int:
+def purge(command: Purge, changes: Changes) -> Work[int]:
     """Remove kept versions for good, and return their number."""
+    state = changes.state_as(Role.ADMIN, command.name)
     name, index = command.name, state.kept.index
     if command.version == ANY_VERSION:
         found = index.rows_with(name, PAST) if command.is_prefix else index.rows_of(name, mask=PAST)
@@ -142,8 +149,8 @@ def purge(command: Purge, state: State) -> int:
             raise Refused(NOT_FOUND)
         rows = [] if row is None else [row]
         purged = Purged(name, state.version, _versions_of(row, command.version))
-    for row in rows:  # Oldest first, so that no row takes over content. Its charge may change all the same.
-        _remove_for_good(state.kept.find(row.name, row.id) or row, state)
+    # Oldest first, so that no row takes over content. Its charge may change all the same.
+    yield from changes.for_each(rows, lambda row: _remove_for_good(state.kept.find(row.name, row.id) or row, state))
     if len(rows) < PURGED_AT_ONCE:  # Otherwise the client repeats the command.
         _erase(purged, state)
     return len(rows)
@@ -203,7 +210,7 @@ def _replace_unkept(name: Name, file: File | None, changes: Changes) -> int:
         origin = Origin(*file.origin)._replace(identity=0, renamed_us=state.date_us).packed
         effect.new = file._replace(version=effect.version, origin=origin)
         effect.new_layout, effect.source = Layout.of(file.content), Source(name, file)
-    Commit(state, changes.rights, changes.client).apply([effect])
+    finish(Commit(state, changes.rights, changes.client).apply([effect]))
     return effect.version
 
 

@@ -37,6 +37,7 @@ def set_lease(command: SetLease, changes: Changes) -> int:
     if command.seconds:
         _put_lease(state, command, user)
     elif lease in locks.leases:
+        changes.meter.charge(_STEPS_PER_CLAIM * len(locks.claims_of(lease)))
         locks.remove_lease(lease)
     return state.version
 
@@ -52,7 +53,7 @@ def resume_lease(command: ResumeLease, changes: Changes) -> int:
     if former is None or former.user != changes.user or not former.version:
         raise Refused(LEASE_LOST)
     claims = locks.claims_of(command.former)
-    changes.spend(sum(_STEPS_PER_CLAIM + _STEPS_PER_SPAN * len(held.spans) for held in claims.values()))
+    changes.charge(sum(_STEPS_PER_CLAIM + _STEPS_PER_SPAN * len(held.spans) for held in claims.values()))
     locks.remove_lease(command.former)
     _put_lease(state, command, changes.user)
     contact = max(former.version, command.version)
@@ -90,6 +91,7 @@ def set_locks(command: SetLocks, changes: Changes) -> int:
     locks = state.locks
     old = locks.claims.get(identity, {}).get(lease) or Held(command.name, (), is_orphan=True)
     new = old._replace(spans=spans, is_wanted=False)
+    changes.meter.charge(_STEPS_PER_CLAIM * (len(spans) + len(old.spans) + len(locks.claims.get(identity, ()))))
     adds_locks = not all(map(Coverage(old.spans).includes, spans))
     if adds_locks:
         new = _permitted(command, spans, state, changes)
@@ -148,6 +150,7 @@ def _may_lock(name: Name, spans: tuple[Span, ...], rights: Rights) -> bool:
 
 def _require_room(state: State, user: Name, *, leases: int = 0, spans: int = 0) -> None:
     if _can_resume(state) and not state.locks.has_room(user, leases=leases, spans=spans):
+        state.meter.charge(_STEPS_PER_CLAIM * len(state.locks.leases))
         state.locks.make_room(user, state.clock_us, leases=leases, spans=spans)
     if not state.locks.has_room(user, leases=leases, spans=spans):
         raise Refused(Invalid(Reason.TOO_MANY_LOCKS))
@@ -176,7 +179,7 @@ def _require_free(command: SetLocks, new: Held, state: State, changes: Changes) 
         for lease, held in (locks.claims.get(identity, {}) if _can_resume(state) else living).items()
         if lease != command.lease and (new.is_orphan or not held.is_orphan)
     ]
-    changes.spend(_STEPS_PER_SPAN * sum(len(held.spans) for _, held in others))
+    changes.charge(_STEPS_PER_SPAN * sum(len(held.spans) for _, held in others))
     conflicts = Coverage(new.spans).conflicts_with
     rivals = [lease for lease, held in others if any(map(conflicts, held.spans))]
     obstacles = [(lease, living[lease]) for lease in rivals if lease in living]

@@ -9,9 +9,10 @@ from typing import Final
 from fileserver.model.commands import EXPIRE_NOW, FLUSHED_AT_ONCE, Extend, Fetch, Flush, Increment, Prepend
 from fileserver.model.contents import Content, join_contents
 from fileserver.model.errors import Invalid, Reason
-from fileserver.model.files import FLAGS_MAX, Attributes, File, flags_of, with_flags
+from fileserver.model.files import FLAGS_MAX, Attributes, File, Name, flags_of, with_flags
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import new_deadline_us, require_room, require_version
+from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 
 _NUMBERS: Final = 1 << 64
@@ -67,11 +68,14 @@ def fetch(command: Fetch, changes: Changes) -> File:
     return file._replace(deadline_us=deadline_us)
 
 
-def flush(command: Flush, changes: Changes) -> int:
+def flush(command: Flush, changes: Changes) -> Work[int]:
     """Delete the next files of a flush."""
     current = changes.state_as(Role.OPERATOR).version
     last = command.last_version or current
-    names = [*islice((name for name, file in changes.scan(b"") if file.version <= last), FLUSHED_AT_ONCE + 1)]
-    for name in names[:FLUSHED_AT_ONCE]:
-        changes.delete(name)
+    names: list[Name] = []
+    files = changes.scan(b"")
+    while len(names) <= FLUSHED_AT_ONCE and (some := [*islice(files, FLUSHED_AT_ONCE)]):
+        names += [name for name, file in some if file.version <= last]
+        yield  # Any number of newer files may come first.
+    yield from changes.for_each(names[:FLUSHED_AT_ONCE], changes.delete)
     return last if len(names) > FLUSHED_AT_ONCE else 0

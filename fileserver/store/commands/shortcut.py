@@ -13,12 +13,14 @@ from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
 from fileserver.model.metadata import ACCESS_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
+from fileserver.store.commands.commit import keep_versions
 from fileserver.store.formats.writes import Writes
+from fileserver.store.meter import Work
 from fileserver.store.state import State
 from fileserver.store.tables.kept.version_table import Change
 
 
-def write_all(state: State, writes: Writes) -> range | None:
+def write_all(state: State, writes: Writes) -> Work[range | None]:
     """Execute a run of writes and return their versions. If any might be refused, change nothing and return None."""
     names, authors, credentials, clock_us = writes.names, writes.authors, writes.credentials, state.clock_us
     if state.unfinished_import is not None:
@@ -48,7 +50,7 @@ def write_all(state: State, writes: Writes) -> range | None:
             return None
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
     if state.kept.rules.by_prefix:
-        state.kept.record(_with_rules(state, writes, authors))
+        yield from keep_versions(state, _with_rules(state, writes, authors))
     replaced = state.table.put_all(names, last_version, deadlines, writes.contents, writes.attributes, state.date_us)
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)

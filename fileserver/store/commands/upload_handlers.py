@@ -8,7 +8,7 @@ from typing import Final
 
 from fileserver.model import commands
 from fileserver.model.blobs import is_blob
-from fileserver.model.contents import Content, join_all
+from fileserver.model.contents import Content, join_all, memory_of, pieces_of
 from fileserver.model.errors import STAGING_LOST, TOO_LARGE, Invalid, Reason
 from fileserver.model.files import attributes_bytes
 from fileserver.model.multipart import PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX, MultipartUpload
@@ -30,6 +30,7 @@ def put_part(
     if upload.size > 2 * command.size_max:  # Parts may go unused, but an upload that is far too large fails early.
         raise Refused(TOO_LARGE)
     if isinstance(command, commands.CopyPart):
+        changes.meter.charge(0, memory_of(pieces_of(content)))
         changes.limit_pieces(upload)
     return upload.revision
 

@@ -52,6 +52,7 @@ from fileserver.store.formats.snapshot_chunks import (
     IN_PIECES,
     IN_PLAIN,
     LEASES,
+    METER,
     MULTIPART,
     PART,
     PIECES,
@@ -122,6 +123,7 @@ class StoreSnapshot:
         self._history = state.history.copy()
         self._kept = KeptSnapshot(state)
         self._dates = state.first_date_us, state.date_us, *state.dates.numbers()
+        self._new_bytes = state.meter.total_bytes, state.meter.confirmed_bytes
         self._purges = state.purges.count, *sorted(state.purges.erased.items())
         self._purged_blobs = state.sealer.table.purged.copy()
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
@@ -189,6 +191,8 @@ class StoreSnapshot:
         purged = iter(self._history.purged.items())
         while pairs := [*islice(purged, CLIENTS_PER_CHUNK)]:
             yield cbor2.dumps((PURGED, *pairs))
+        if self._new_bytes[0]:
+            yield cbor2.dumps((METER, *self._new_bytes))
         if self._purges[0]:
             yield cbor2.dumps((ERASED, *self._purges))
         for start in range(0, len(to_rewrite), CLIENTS_PER_CHUNK):
@@ -441,6 +445,10 @@ class StoreRestore:
     def _read_rows(self, fields: list[Any]) -> None:
         self._kept.read_rows(fields)
 
+    def _read_meter(self, fields: list[Any]) -> None:
+        require_numbers(*fields)
+        self._state.meter.total_bytes, self._state.meter.confirmed_bytes = fields
+
     def _read_erased(self, fields: list[Any]) -> None:
         count, *pairs = fields
         require_numbers(count, *chain(*pairs))
@@ -493,6 +501,7 @@ class StoreRestore:
         ATTRIBUTES: _read_attributes,
         RULES: _read_rules,
         ROWS: _read_rows,
+        METER: _read_meter,
         ERASED: _read_erased,
         TO_REWRITE: _read_to_rewrite,
         HISTORY: _read_history,

@@ -36,6 +36,7 @@ Theory of operation
                     an orphan and wanted
     ``ERASED``      the number of purges, and pairs of a server and how many it has erased; since cluster version 4
     ``TO_REWRITE``  the ids of blobs that have purged bytes between those of a file; since cluster version 4
+    ``METER``       the new bytes of all commands, and how many of them are confirmed; since cluster version 4
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
@@ -92,6 +93,7 @@ ROWS: Final = 27
 PURGED: Final = 28
 LEASES: Final = 40
 CLAIMS: Final = 41
+METER: Final = 62
 ERASED: Final = 71
 TO_REWRITE: Final = 72
 STRETCH: Final = 64

@@ -32,8 +32,11 @@ def growth_of(change: UploadChange) -> list[Growth]:
 def unused_growth_of(change: UploadChange, quotas: QuotaTable) -> list[tuple[Name, int]]:
     """Return what a change adds to the unused bytes of quotas."""
     old, new = change
-    if old and new and len(new.parts) > len(old.parts):  # Going through all parts for each new one would be quadratic.
-        pieces = pieces_of([*new.parts.values()][-1].content)
+    if not quotas.by_prefix:
+        return []
+    if old and new and new.revision > old.revision:  # Going through all parts for each new one would be quadratic.
+        number = max(new.parts, key=new.parts.__getitem__)  # Parts compare by their revisions.
+        pieces = [piece for it in (old, new) if number in it.parts for piece in pieces_of(it.parts[number].content)]
         if not any(type(piece) is Extent and len(piece) < piece.blob.id.size for piece in pieces):
             return []
     return [

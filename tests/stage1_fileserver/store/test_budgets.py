@@ -118,8 +118,8 @@ def test_only_a_change_that_removes_content_has_deleted_bytes() -> None:
 MANY = tuple((f"{number:04}", "") for number in range(1000))
 
 
-def test_a_batch_refuses_further_heavy_changes_for_now() -> None:
-    store = new_store()
+def test_a_batch_of_version_3_refuses_further_heavy_changes_for_now() -> None:
+    store = new_store(cluster_version=3)
     copies = [once(b"%d" % number, 1, copy(b"a", b"d/%d" % number)) for number in range(300)]
     results = run(store, propose(Write(b"a", b"", 0, MANY)), *copies, append(b"light", b"x"))
     assert [type(each) for each in results] == [int] * 251 + [Busy] * 50 + [int]

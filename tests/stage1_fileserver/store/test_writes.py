@@ -15,6 +15,7 @@ from fileserver.model.s3.puts import put_of
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.commands.executor import execute
+from fileserver.store.meter import finish
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
@@ -121,7 +122,7 @@ def compare(cluster_version: int, has_users: bool, steps: list) -> None:
                 numbers[key] = numbers.get(key, 0) + step
                 proposal = once(client, numbers[key], proposal)
             proposals.append(attrs.evolve(proposal, keeps_access=keeps_access and cluster_version >= 4))
-        assert run(fast, *proposals) == [execute(general, 1, proposal) for proposal in proposals]
+        assert run(fast, *proposals) == [finish(execute(general, 1, proposal)) for proposal in proposals]
         assert everything_in(fast) == everything_in(general)
 
 

@@ -19,6 +19,7 @@ from fileserver.store.commands import executor, shortcut
 from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.formats import batches
+from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.clients import ClientTable
@@ -78,11 +79,13 @@ class AbortedTransactionCommitted(BuggyServer):
         """Commit the overlay after a refusal."""
         run = executor._run_transaction  # noqa: SLF001
 
-        def run_and_commit(state: State, commands: Sequence[Command], changes: Changes) -> Result:
-            result = run(state, commands, changes)
+        def run_and_commit(state: State, commands: Sequence[Command], changes: Changes) -> Work[Result]:
+            result = yield from run(state, commands, changes)
             if isinstance(result, Aborted):
                 with suppress(Refused):
-                    Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
+                    yield from Commit(state, changes.rights, changes.client).record(
+                        changes.effects, changes.upload_change
+                    )
             return result
 
         return patch.object(executor, "_run_transaction", run_and_commit)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import repeat
+from itertools import islice, repeat
 from operator import mul
 from typing import Final, TypeAlias
 from zlib import crc32
@@ -38,6 +38,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import LONG_ROPE_PIECES, Layout
+from fileserver.store.meter import Work
 from fileserver.store.tables.files.path_index import PathIndex
 from fileserver.store.tables.files.sorted_names import SortedNames
 from fileserver.store.tables.files.views import PathView, StoreView
@@ -46,6 +47,7 @@ from fileserver.store.tables.sharded_dict import SHARDS, ShardedDict
 
 DUE_FILES_SEARCHED: Final = 1000
 """The most files that `FileTable.last_due_us` looks at."""
+_SUMMED_AT_ONCE: Final = 5000
 _FEW_PIECES: Final = 16
 """With more extra pieces, a file may need compaction even if it wastes no byte."""
 FEW_ATTRIBUTES: Final = 16
@@ -318,13 +320,14 @@ class FileTable:
 
     # Quotas
 
-    def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
+    def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> Work[None]:
         """Replace the limits for a prefix; without any, remove the quota."""
         self.quotas.discard(prefix)
         if bytes_max or files_max:
-            used_bytes = self.content_bytes
-            if prefix:  # A million files take a tenth of a second.
-                used_bytes = sum(map(size_in, self.files.get_all(self.names_with(prefix), NO_FILE)))
+            used_bytes, names = (0, self.names_with(prefix)) if prefix else (self.content_bytes, iter(()))
+            while some := [*islice(names, _SUMMED_AT_ONCE)]:
+                used_bytes += sum(map(size_in, self.files.get_all(some, NO_FILE)))
+                yield
             unused = (size for name, size in self.unused.items() if name.startswith(prefix))
             extra_bytes = sum(unused) if self.quotas.counts_unused else 0
             self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix), extra_bytes))

@@ -260,14 +260,15 @@ class History:
             return None
         return as_slot(self._slots[self._gone]).clock_us + GRACE_US
 
-    def trim(self, clock_us: int, last_version: int = 0) -> None:
+    def trim(self, clock_us: int, last_version: int = 0, slots_max: int = -1) -> bool:
         """Drop what exceeds the limits at this time. Call this after every batch.
 
-        Large content that was replaced or removed up to ``last_version`` goes in any case.
+        Large content that was replaced or removed up to ``last_version`` goes in any case. Return False if more than
+        ``slots_max`` slots have to go, so that another call is needed.
         """
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
-            return
+            return True
         lineages = self.lineages
         if lineages.large_bytes:
             lineages.trim_large(self.limit_bytes, last_version)
@@ -277,9 +278,12 @@ class History:
             self.replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
             and (self.next_trim_us() or clock_us + 1) <= clock_us
         ):
+            if not slots_max:
+                return False
+            slots_max -= 1
             self._drop_oldest_content()
         if self._gone < SLOTS_DROPPED:
-            return
+            return True
         count = min(self._gone, self._place_of(self.next_version - self.changes_min))
         if count >= SLOTS_DROPPED:
             del self._slots[:count], self._starts[:count]
@@ -289,6 +293,7 @@ class History:
             self.transactions.drop_before(self.first_version)
             for version in [*takewhile(lambda each: self.purged[each] < self.first_version, self.purged)]:
                 del self.purged[version]
+        return True
 
     def _drop_oldest_content(self) -> None:
         slot, start, end = as_slot(self._slots[self._gone]), self.first_with_content, self._start(self._gone + 1)

@@ -22,7 +22,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -160,24 +160,22 @@ class VersionTable:
 
     # Changes of files
 
-    def growth(self, changes: Iterable[Change]) -> list[Growth]:
-        """Return what `record` would add to the quotas, or a little more."""
-        growth: list[Growth] = []
+    def growth(self, changes: Iterable[Change]) -> Iterator[Growth]:
+        """Yield what `record` would add to the quotas, or a little more."""
         seen = set()
         for change in changes:
             name, old, rule = change.name, change.old, self.rules.in_force(change.name)
             if old is None and change.new is None:
-                growth.append((name, 0, 1))
+                yield name, 0, 1
             if rule is None or old is None or change.only_times:
                 continue
             if rule.state is not _KEEPING and not self._keeps(rule, self.index.row_of(name, old)):
                 continue
-            growth.append((name, change.kept_bytes, 1))
+            yield name, change.kept_bytes, 1
             # A file that has all the versions that its rule allows can be replaced even if the quota is used up.
             if rule.versions and name not in seen and (oldest := self._oldest_beyond(rule, name, rule.versions - 1)):
-                growth.append((name, -oldest.charged_bytes, -1))
+                yield name, -oldest.charged_bytes, -1
             seen.add(name)
-        return growth
 
     def record(self, changes: Iterable[Change]) -> None:
         """Keep what changes replace wherever a rule says so, and add the rows of the changes.

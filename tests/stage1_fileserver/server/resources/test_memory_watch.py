@@ -19,6 +19,7 @@ from fileserver.server.resources import memory_watch
 from fileserver.server.resources.free_memory import FreeMemory, Memory
 from fileserver.server.resources.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
 from fileserver.store.commands.executor import execute
+from fileserver.store.meter import finish
 from fileserver.store.store import Store
 from tests.support.protocol_client import close_clients, connect
 
@@ -222,9 +223,9 @@ def test_what_was_last_appended_to_large_files_counts() -> None:
     store = Store()
     store.upgrade(2)
     for command in (Write(b"log", cut(bytes(MIB))), Append(b"log", bytes(100_000), GIB)):
-        execute(store, 1, Proposal((command,)))
+        finish(execute(store, 1, Proposal((command,))))
     assert 100_000 < resident_bytes(store, has_disk=True) < 101_000
-    execute(store, 1, Proposal((Write(b"log", b""),)))
+    finish(execute(store, 1, Proposal((Write(b"log", b""),))))
     assert resident_bytes(store, has_disk=True) == memory_watch.FILE_BYTES
 
 
@@ -267,7 +268,7 @@ def test_large_files_count_only_without_a_disk() -> None:
     store = Store()
     store.upgrade(3)
     for command in (Write(b"small", bytes(1000)), Write(b"large", cut(bytes(MIB)))):
-        execute(store, 1, Proposal((command,)))
+        finish(execute(store, 1, Proposal((command,))))
     assert 0 <= resident_bytes(store, has_disk=True) - (1000 + 2 * memory_watch.FILE_BYTES) < 100
     assert resident_bytes(store, has_disk=False) == 1000 + MIB + 2 * memory_watch.FILE_BYTES
 
