@@ -81,16 +81,18 @@ class KeptStreams:
             return error
         left = VERSION_MAX if query.limit is None else query.limit
         start: bytes | None = b"" if query.start == query.prefix else path_of(query.start)
+        if isinstance(when, int) and (gone := past.unknown(self._prefixes, at)):
+            return gone
         while start is not None:
-            # Versions may be removed between two pages.
-            if isinstance(when, int) and (gone := past.unknown(self._prefixes, at)):
-                return gone
             files, start = past.page(self._prefixes, start, at, _STEPS, query.prefix if query.with_folders else None)
             del files[left:]
             left -= len(files)
+            start = start if left else None
+            # Versions may have been removed between two pages. Gaps never close, so one more check is enough.
+            if start is None and isinstance(when, int) and (gone := past.unknown(self._prefixes, at)):
+                return gone
             self._charge(2 * _STEPS)
             yield FilePage([(name, store.dated(file)) for name, file in files], self._clock_us)
-            start = start if left else None
         return None
 
     def instant(self, query: FindInstant) -> Pages:
