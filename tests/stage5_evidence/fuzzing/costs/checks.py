@@ -117,7 +117,9 @@ def check_growth(recipe: Recipe, work: Work) -> list[Finding]:
     if recipe.steps[-1] in JOBS or recipe.size < GROWTH_FACTOR:
         return []
     small = work_of(recipe._replace(size=recipe.size // GROWTH_FACTOR))
-    is_same = work.changes == small.changes and work.traffic_bytes <= 2 * small.traffic_bytes
+    is_same = (
+        work.changes == small.changes and small.traffic_bytes // 2 <= work.traffic_bytes <= 2 * small.traffic_bytes
+    )
     has_more_lines = work.meter.lines > GROWTH_RATIO_MAX * small.meter.lines + work.traffic_bytes // 4
     has_higher_charge = work.charged > GROWTH_RATIO_MAX * small.charged  # The only sign of a loop in C.
     if not is_same or not (has_more_lines or has_higher_charge):

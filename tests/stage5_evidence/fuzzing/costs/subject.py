@@ -22,7 +22,7 @@ _DATE_US: Final = 1_800_000_000_000_000
 _FILE_BYTES_MAX: Final = 1 << 30
 _HISTORY_BYTES: Final = 1 << 16
 """Small, so that the history's own limit doesn't look like growth."""
-_FREE_BYTES: Final = 48 << 20
+_FREE_BYTES: Final = 36 << 20
 _RECEIVED_AT_ONCE: Final = 1 << 16
 
 
