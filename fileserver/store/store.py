@@ -69,6 +69,7 @@ from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
 from fileserver.store.tables.files.views import StoreView
+from fileserver.store.tables.freeing import free_in_steps
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import last_skipped_version
 from fileserver.store.tables.kept.version_table import Change
@@ -77,6 +78,7 @@ EXPIRED_AT_ONCE: Final = 250
 """Files that expire in one step, which takes about 2 ms."""
 _TRIMMED_AT_ONCE: Final = 500
 _SEARCHED_AT_ONCE: Final = 5000
+_LARGE_TABLES: Final = ("table", "kept", "history", "multipart", "clients")
 
 
 @attrs.define(eq=False)
@@ -92,6 +94,11 @@ class Store(State):
     _work: Work[Sequence[Result]] | None = attrs.field(default=None, init=False, repr=False)
     _charges: tuple[int, int] = attrs.field(default=(0, 0), init=False, repr=False)
     _early_results: Sequence[Result] | None = attrs.field(default=None, init=False, repr=False)
+    is_unloaded: bool = attrs.field(default=False, init=False)
+    """Whether the files, kept versions, uploads and history are missing, so that no query may look at them."""
+    on_unloaded: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
+    """Has to end the queries in progress, which would keep the old files in memory or miss them."""
+    _summary_before_unloading: str = attrs.field(default="", init=False, repr=False)
 
     # Changes
 
@@ -346,7 +353,11 @@ class Store(State):
 
         While many files expire in steps, the digest remains that of the state before the first step.
         """
-        text = f"{history} {self._totals_before_expiry or self._totals()}"
+        summary = self._summary_before_unloading if self.is_unloaded else self._summary()
+        return blake2b(f"{history} {summary}".encode(), digest_size=16).hexdigest()
+
+    def _summary(self) -> str:
+        text = self._totals_before_expiry or self._totals()
         for staged in self.stagings.staged():
             text += f" {staged.session}/{staged.number}: {staged.size}"
         if self.multipart.entries:
@@ -365,7 +376,7 @@ class Store(State):
             text += f" {self.meter.total_bytes} {self.meter.confirmed_bytes}"
         if self.quotas:
             text += f" {sorted(self.table.limits())}"
-        return blake2b(text.encode(), digest_size=16).hexdigest()
+        return text
 
     def _totals(self) -> str:
         totals, kept = f"{self.version} {self.clock_us} {self.files} {self.bytes} {self.table.digest:x}", self.kept
@@ -383,6 +394,25 @@ class Store(State):
         self.purges.finish(self.history)
         return StoreSnapshot(self, with_stretches=self.cluster_version >= VERSION_4)
 
+    def unload(self) -> Iterator[None]:
+        """Give up the large tables, and return the steps that free them. Only a restore makes the store usable again.
+
+        Users and rules stay, since a store without users would let everybody in.
+        """
+        self._finish_batch()
+        self._summary_before_unloading, self.is_unloaded = self._summary(), True
+        empty = State(History(self.history.limit_bytes, self.history.changes_min))
+        empty.history.restart(self.version + 1)
+        empty.kept.rules = self.kept.rules
+        tables = [getattr(self, name) for name in _LARGE_TABLES]
+        for name in _LARGE_TABLES:
+            setattr(self, name, getattr(empty, name))
+        if self.checkpoint is not None:
+            self.checkpoint.close()
+        self.checkpoint = self._migration = None
+        self.on_unloaded()
+        return free_in_steps(tables)
+
     def begin_restore(self) -> StoreRestore:
         """Start to replace this store by a snapshot. The store doesn't change until the restore is finished."""
         self._finish_batch()
@@ -396,6 +426,7 @@ class Store(State):
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
         self._totals_before_expiry = self._early_results = self._migration = None
+        self.is_unloaded = False
         self.upgrade(self.cluster_version)
         self.on_rules_changed()
 

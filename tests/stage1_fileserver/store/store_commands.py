@@ -41,6 +41,7 @@ from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.content.blob_table import BlobTable, Sealer
 from fileserver.store.formats.batches import Writes, decode_batch
+from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from tests.support.old_batches import encode_batch
@@ -171,10 +172,13 @@ def run(store: Store, *proposals: Proposal, clock_us: int = 0, session: int = 1,
 def restored(chunks: Iterable[bytes], cluster_version: int = SUPPORTED_VERSION) -> Store:
     """Return a new store, restored from a snapshot."""
     store = new_store(cluster_version=cluster_version)
-    restore = store.begin_restore()
+    restore, survey = store.begin_restore(), SnapshotSurvey(store.sealer.table)
     for chunk in chunks:
         restore.feed(chunk)
+        survey.feed(chunk)
     restore.finish()
+    assert {blob.id for blob in survey.blobs} == {blob.id for blob in restore.blobs}, "a follower would lack blobs"
+    assert survey.promised.keys() == store.stagings.promised
     return store
 
 

@@ -1,0 +1,59 @@
+"""Finds the blobs that a snapshot needs, without loading its files.
+
+A follower has to fetch these blobs before it installs the snapshot. That can take hours and can fail, so the follower
+keeps its old state meanwhile, and has no memory for a second one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any, Final
+
+from fileserver.model.blobs import Blob, BlobId
+from fileserver.store.content.blob_table import BlobTable, Sealer
+from fileserver.store.formats.shared_content import PieceReader
+from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, PLAIN, RESERVED, STAGING, BadSnapshot, decode_chunk
+
+
+class SnapshotSurvey:
+    """Takes all chunks of a snapshot in order, and keeps their blobs alive for as long as it exists."""
+
+    def __init__(self, table: BlobTable) -> None:
+        self.promised: Final[dict[BlobId, Blob]] = {}
+        """The blobs of unfinished uploads, which may not have reached any server."""
+        self._sealer: Final = Sealer(table)
+        self._needed: Final[dict[BlobId, Blob]] = {}
+        self._in_rope: Final[dict[BlobId, Blob]] = {}
+        self._in_staging: dict[BlobId, Blob] = {}
+
+    @property
+    def blobs(self) -> Collection[Blob]:
+        """The blobs that a server must have on disk before it installs the snapshot."""
+        return self._needed.values()
+
+    def feed(self, chunk: bytes) -> None:
+        """Read the next chunk. Raises BadSnapshot."""
+        kind, fields = decode_chunk(chunk)
+        try:
+            self._read(kind, fields)
+        except (TypeError, ValueError, OverflowError, LookupError) as error:
+            raise BadSnapshot(f"a chunk of kind {kind} is damaged: {error}") from error
+
+    def _read(self, kind: int, fields: list[Any]) -> None:
+        reader = PieceReader(self._sealer)  # One reader for all chunks would keep all ropes.
+        if kind == BLOBS:
+            self._sealer.next_number = fields[0]
+        elif kind == PLAIN:
+            reader.add_plain(*fields)
+        elif kind == PIECES:
+            reader.extend_rope(field for field in fields if type(field) is list)
+            self._in_rope.update(reader.blobs)
+        elif kind == STAGING:
+            self._in_staging = self._in_rope.copy()
+        elif kind == RESERVED:
+            self.promised.update(self._in_staging)
+            while self._in_staging:
+                del self._needed[self._in_staging.popitem()[0]]
+        if kind != PIECES:
+            self._in_rope.clear()
+        self._needed.update(reader.blobs)
