@@ -30,7 +30,17 @@ from fileserver.model.answers import (
 )
 from fileserver.model.blobs import Extent, Location
 from fileserver.model.contents import Content, is_hole, pieces_of
-from fileserver.model.errors import IMPORTING, LEASE_LOST, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
+from fileserver.model.errors import (
+    IMPORTING,
+    LEASE_LOST,
+    NO_UPLOAD,
+    NOT_FOUND,
+    Error,
+    Gone,
+    Invalid,
+    NotApplied,
+    Reason,
+)
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At
@@ -91,6 +101,8 @@ class Reader:
 
         None means that it has to wait: the caller then gets ``synchronized`` and asks again, or gets ``failed``.
         """
+        if self._store.is_unloaded and not isinstance(query, SignIn | GetStatus | AdminRequest):
+            return NotApplied(Reason.CATCHING_UP)
         match query:
             case Read():
                 return self.read(caller, query.name, query.version, "read")
@@ -159,6 +171,8 @@ class Reader:
         store = self._store
         if store.unfinished_import is not None:
             return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
+        if store.is_unloaded:
+            return NotApplied(Reason.CATCHING_UP)
         file = store.table.get(name)
         if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
             if not self._access.may_use_public(caller, GET, name) or version not in (None, file and file.version):

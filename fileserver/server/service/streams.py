@@ -20,7 +20,7 @@ import attrs
 
 from fileserver.model.answers import DumpHead, EventPage, FilePage, LostFile, StreamItem
 from fileserver.model.contents import extents_of
-from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Reason
+from fileserver.model.errors import IMPORTING, Busy, Error, Gone, NotApplied, Reason
 from fileserver.model.files import File, Name
 from fileserver.model.queries import (
     Dump,
@@ -83,9 +83,29 @@ class Streams:
         self._access: Final = access
         self._queue: Final[list[Caller]] = []  # The first `COLLECTED_MAX` are being served.
         self._dumps: Final[list[StoreView]] = []
+        self._open: Final[dict[Stream, Caller]] = {}
+        backend.store.on_unloaded = self._end_all
 
     def open(self, caller: Caller, query: StreamQuery) -> Stream:
-        """Answer a query whose barrier has passed."""
+        """Answer a query whose barrier has passed. Installing a snapshot ends the answer with an error."""
+        if not self._store.is_unloaded:
+            stream = self._answer(caller, query)
+            self._open[stream] = caller
+            try:
+                yield from stream
+                if stream in self._open:
+                    return
+            finally:
+                self._open.pop(stream, None)
+        yield NotApplied(Reason.CATCHING_UP)
+
+    def _end_all(self) -> None:
+        while self._open:
+            stream, caller = self._open.popitem()
+            stream.close()
+            caller.resume()
+
+    def _answer(self, caller: Caller, query: StreamQuery) -> Stream:
         caller.account.cost += _OPENING_COST
         rights = self._access.rights(caller)
         subject = query.name if isinstance(query, ListVersions | FindInstant) else query.prefix

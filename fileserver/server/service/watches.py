@@ -23,7 +23,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.answers import EventPage, Progress
-from fileserver.model.errors import DENIED, IMPORTING, Error, Gone, Invalid, Reason, WatchTooSlow
+from fileserver.model.errors import DENIED, IMPORTING, Error, Gone, Invalid, NotApplied, Reason, WatchTooSlow
 from fileserver.model.events import Event
 from fileserver.model.files import Name
 from fileserver.model.queries import Watch
@@ -104,6 +104,8 @@ class Watches:
     def add(self, caller: Caller, query: Watch, deliver: Callable[[], None]) -> Subscription | Error:
         """Begin a watch whose barrier has passed. ``deliver`` should `fetch` events if the client has room for them."""
         store = self._store
+        if store.is_unloaded:
+            return NotApplied(Reason.CATCHING_UP)
         if store.unfinished_import is not None:
             return IMPORTING
         readable = self._access.rights(caller).readable(query.prefix)
