@@ -23,6 +23,13 @@ class ApplicationMessage:
     strings: tuple[bytes, ...]
 
 
+class Survey(Protocol):
+    """Finds the attachments of a snapshot without loading it, and keeps them from being removed while it exists."""
+
+    def feed(self, chunk: bytes) -> None:
+        """Take the machine's next chunk. Raises ValueError if that is damaged."""
+
+
 class Attachments(Protocol):
     """What a node needs from an application that has attachments."""
 
@@ -40,10 +47,13 @@ class Attachments(Protocol):
     async def flush(self) -> None:
         """Wait until all that exist now are durable. Raises DiskFull, DiskFailed."""
 
-    async def fetch(self, restore: Any) -> bool:
+    def begin_survey(self) -> Survey:
+        """Begin to look through a received snapshot."""
+
+    async def fetch(self, survey: Any) -> bool:
         """Get what a received snapshot refers to. Return False to have the leader send its snapshot again.
 
-        ``restore`` is the machine's, and has been fed all chunks.
+        ``survey`` is from `begin_survey`, and has been fed all chunks.
         """
 
     def obtain(self, payload: bytes, sender: int, done: Callable[[bool], None]) -> None:

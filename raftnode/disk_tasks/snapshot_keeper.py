@@ -24,20 +24,24 @@ checked, and replaced by a new snapshot if it is damaged.
 it lacks before it reports the snapshot as installed, so it never counts for data that it doesn't have.
 
 **Without delays.** The state is read, and a received one is loaded, for a few milliseconds at a time. A worker thread
-writes the file. A received state is built next to the current one, and replaces it in one step. While that happens
-(:attr:`SnapshotKeeper.installing`), nothing may be applied.
+writes the file.
+
+**With memory for one state.** A received snapshot is read twice. The first pass checks it and finds its attachments.
+Once all of that is durable, the old state is freed, and the second pass loads the new one, as a start after a crash
+would. Meanwhile (:attr:`SnapshotKeeper.installing`), nothing is applied and no read barrier passes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import closing, suppress
 
-from raftnode.attachments import Attachments
+from raftnode.attachments import Attachments, Survey
 from raftnode.disk_tasks.saver import Saver
 from raftnode.runtime import Runtime, Say
-from raftnode.sessions.replica import Replica, ReplicaRestore
+from raftnode.sessions.replica import Replica
 from raftnode.storage.storage import (
+    DiskFailed,
     DiskFull,
     SnapshotCorrupt,
     SnapshotGone,
@@ -119,6 +123,7 @@ class SnapshotKeeper:
         self._covered_bytes = 0
         """How many of these bytes the last snapshot covers."""
         self._covered_attachment_bytes = 0
+        self._is_reading_state = False
         self._is_requested = False
         """Whether to make a snapshot although none is due; for example because the newest one is damaged."""
         self._without_fallback: SnapshotMeta | None = None
@@ -297,14 +302,17 @@ class SnapshotKeeper:
         assert term is not None, "the last applied entry is in the log, or just before it"
         writer = self._storage.snapshots.create(replica.applied_index, term)
         chunks = replica.snapshot()
+        self._is_reading_state = True
         try:
             while group := await self._next_chunks(chunks):
                 await self._runtime.run_blocking(_append_all, writer.append, group)
+            self._is_reading_state = False
             if self.attachments is not None:
                 await self.attachments.flush()
             meta: SnapshotMeta = await self._runtime.run_blocking(writer.commit)
             return meta
         except BaseException:
+            self._is_reading_state = False
             _close(chunks)
             writer.abort()
             raise
@@ -364,23 +372,44 @@ class SnapshotKeeper:
         Return None, without changing the replica, if the snapshot is damaged, there is no room, or its attachments
         are unavailable. Raises DiskFailed.
         """
+        # The survey keeps the attachments alive while neither the old state nor the new one refers to them.
+        survey = None if self.attachments is None else self.attachments.begin_survey()
         try:
-            restore = self._replica.begin_restore()
-            until_us = self._runtime.now_us() + SLICE_US
-            for chunk in receiver.read():
-                restore.feed(chunk)
-                if self._runtime.now_us() >= until_us:
-                    await self._runtime.sleep(0)
-                    until_us = self._runtime.now_us() + SLICE_US
-            if not await self._fetch_attachments(restore) or index <= self._replica.applied_index:
+            chunks = receiver.read()
+            self._replica.begin_restore().feed(next(chunks, b""))  # The head says whether this release can read it.
+            await self._in_slices(chunks if survey is None else map(survey.feed, chunks))
+            if not await self._fetch_attachments(survey) or index <= self._replica.applied_index:
                 return None
+            while self._is_reading_state:  # This server's own snapshot would keep the old state in memory.
+                await self._runtime.sleep(SLICE_US)
             meta: SnapshotMeta = await self._runtime.run_blocking(receiver.finish)
-            restore.finish()
         except (DiskFull, SnapshotCorrupt, ValueError):
             return None
+        await self._replace_state(meta)
         return meta
 
-    async def _fetch_attachments(self, restore: ReplicaRestore) -> bool:
+    async def _replace_state(self, meta: SnapshotMeta) -> None:
+        """Free the replica's state, and load a snapshot that has been checked. Raises DiskFailed."""
+        await self._in_slices(self._replica.machine.unload())
+        try:
+            restore = self._replica.begin_restore()
+            with closing(self._storage.snapshots.read(meta)) as chunks:
+                await self._in_slices(map(restore.feed, chunks))
+            restore.finish()
+        except (SnapshotCorrupt, ValueError) as error:
+            # The log hasn't been reset yet, so without this file the next start has the old state again.
+            await self._runtime.run_blocking(self._storage.snapshots.discard, meta)
+            raise DiskFailed(f"a received snapshot can't be loaded, and was removed: {error}") from error
+
+    async def _in_slices(self, steps: Iterable[object]) -> None:
+        """Take all steps, and let other tasks run in between."""
+        until_us = self._runtime.now_us() + SLICE_US
+        for _ in steps:
+            if self._runtime.now_us() >= until_us:
+                await self._runtime.sleep(0)
+                until_us = self._runtime.now_us() + SLICE_US
+
+    async def _fetch_attachments(self, survey: Survey | None) -> bool:
         """Get the attachments of a received snapshot onto the disk, and return whether that has worked.
 
         This can take hours, in which a new leader may send entries instead. So they are applied meanwhile.
@@ -390,7 +419,7 @@ class SnapshotKeeper:
             return True
         self.installing = False
         try:
-            has_all = await attachments.fetch(restore.machine_restore)
+            has_all = await attachments.fetch(survey)
             await attachments.flush()
         except DiskFull:
             has_all = False

@@ -100,6 +100,9 @@ class Machine(Protocol):
     def snapshot(self) -> Iterator[bytes]:
         """Yield the state of this moment in chunks, while changes go on. The iterator must be exhausted or closed."""
 
+    def unload(self) -> Iterator[None]:
+        """Free the state's memory in steps. Nothing is applied or saved until a restore has finished."""
+
     def begin_restore(self) -> Restore:
         """Begin to replace the state."""
 
@@ -369,7 +372,7 @@ class ReplicaRestore:
     def __init__(self, replica: Replica) -> None:
         """See :meth:`Replica.begin_restore`."""
         self._replica = replica
-        self.machine_restore = replica.machine.begin_restore()
+        self._machine_restore = replica.machine.begin_restore()
         self._head: _Head | None = None
 
     def feed(self, chunk: bytes) -> None:
@@ -380,7 +383,7 @@ class ReplicaRestore:
             ReleaseTooOld: the snapshot has a higher cluster version than the supported one.
         """
         if self._head is not None:
-            self.machine_restore.feed(chunk)
+            self._machine_restore.feed(chunk)
             return
         try:
             self._head = self._read_head(chunk)
@@ -416,7 +419,7 @@ class ReplicaRestore:
         head, replica = self._head, self._replica
         if head is None:
             raise ValueError("the snapshot is empty")
-        self.machine_restore.finish()
+        self._machine_restore.finish()
         replica.applied_index = head.applied_index
         replica.clock_us = head.clock_us
         replica.is_halfway = False

@@ -180,10 +180,7 @@ class SnapshotStore:
         """Give a complete and flushed file its name, and remove old snapshots. Called by writers and receivers."""
         meta = SnapshotMeta(index, term, size_bytes, snapshot_path(self._directory, index, term))
         file.rename(meta.path)
-        try:
-            self._filesystem.flush_directory(self._directory)
-        except OSError as error:
-            raise self._health.failed("flushing", self._directory, error) from error
+        self._flush_directory()
         with self._lock:
             others = [kept for kept in self._kept if kept.path != meta.path]
             self._kept = sorted([*others, meta], key=_by_index)
@@ -202,6 +199,19 @@ class SnapshotStore:
             oldest_index = self._kept[0].index if self._kept else 0
         self._remove([kept.path for kept in old])
         return oldest_index
+
+    def discard(self, meta: SnapshotMeta) -> None:
+        """Remove a snapshot for good, which the log must not depend on. Raises DiskFailed."""
+        with self._lock:
+            self._kept.remove(meta)
+        self._remove([meta.path])
+        self._flush_directory()
+
+    def _flush_directory(self) -> None:
+        try:
+            self._filesystem.flush_directory(self._directory)
+        except OSError as error:
+            raise self._health.failed("flushing", self._directory, error) from error
 
     def _remove(self, paths: Sequence[Path]) -> None:
         for path in paths:

@@ -75,6 +75,10 @@ class StoreMachine:
         """Return the current state in chunks."""
         return self.store.snapshot()
 
+    def unload(self) -> Iterator[None]:
+        """Free the files in steps, to make room for those of a snapshot."""
+        return self.store.unload()
+
     def begin_restore(self) -> StoreRestore:
         """Start to replace the state by a snapshot."""
         return self.store.begin_restore()

@@ -29,7 +29,7 @@ from fileserver.server.blobs.states import BlobStates, Event, State
 from fileserver.server.blobs.sweeper import Sweeper
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.formats.batches import blobs_in
-from fileserver.store.formats.snapshot import StoreRestore
+from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
 from raftnode.node.node import Node
@@ -195,10 +195,14 @@ class BlobStore:
         """Wait until the blobs that exist now are durable. Raises DiskFull, DiskFailed."""
         await self.writer.flush()
 
-    async def fetch(self, restore: StoreRestore) -> bool:
+    def begin_survey(self) -> SnapshotSurvey:
+        """Begin to find the blobs of a received snapshot."""
+        return SnapshotSurvey(self._table)
+
+    async def fetch(self, survey: SnapshotSurvey) -> bool:
         """Get the blobs that a received snapshot names and this server lacks. Return False if that has failed."""
-        self._expect(restore.promised)
-        return await self.fetcher.fetch_all(restore.blobs)
+        self._expect(survey.promised)
+        return await self.fetcher.fetch_all(survey.blobs)
 
     def obtain(self, payload: bytes, sender: int, done: Callable[[bool], None]) -> None:
         """Get the blobs that a batch names."""

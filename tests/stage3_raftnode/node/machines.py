@@ -99,6 +99,11 @@ class ListMachine:
         head = cbor2.dumps([len(state.items), state.digest, state.clock_us, list(state.due), state.ended_sessions])
         return ListSnapshot(self, [head, *_chunks(list(state.items), bytes(self.chunk_padding_bytes))])
 
+    def unload(self) -> Iterator[None]:
+        assert not self.snapshots_open, "an open snapshot keeps the state in memory"
+        self.state = attrs.evolve(self.state, items=[])
+        yield
+
     def begin_restore(self) -> ListRestore:
         return ListRestore(self)
 

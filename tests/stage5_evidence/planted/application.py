@@ -139,10 +139,14 @@ class SnapshotIgnored(ApplicationBug):
 
         class _Restore:
             def __init__(self, restore: Restore) -> None:
-                self.feed, self.blobs, self.promised = restore.feed, restore.blobs, restore.promised
+                self.feed = restore.feed
 
             def finish(self) -> None:
                 """Do nothing."""
+
+        def unload(self) -> Iterator[None]:
+            """Keep the files."""
+            return iter(())
 
         def begin_restore(self) -> Restore:
             """Return something that reads a snapshot and drops it."""

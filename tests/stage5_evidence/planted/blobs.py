@@ -18,7 +18,7 @@ from fileserver.server.blobs.scrubber import Scrubber
 from fileserver.server.blobs.states import Event
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.server.directory.new_cluster import NewCluster
-from fileserver.store.formats.snapshot import StoreRestore
+from fileserver.store.formats.survey import SnapshotSurvey
 from raftnode.attachments import ApplicationMessage
 from raftnode.buffers import Chunk
 from raftnode.network.codec import PeerMessage
@@ -98,7 +98,7 @@ class SnapshotInstalledWithoutBlobs(_BlobBug):
     def patched(self) -> AbstractContextManager[object]:
         """Fetch nothing."""
 
-        async def fetch(_blobs: BlobStore, _restore: StoreRestore) -> bool:
+        async def fetch(_blobs: BlobStore, _survey: SnapshotSurvey) -> bool:
             return True
 
         return patch.object(BlobStore, "fetch", fetch)

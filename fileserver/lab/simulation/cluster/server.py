@@ -181,6 +181,7 @@ class WatchedMachine:
         self.results_to_keep = self._machine.results_to_keep
         self.unpack_results = self._machine.unpack_results
         self.snapshot = self._machine.snapshot
+        self.unload = self._machine.unload
         self.begin_restore = self._machine.begin_restore
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
