@@ -14,6 +14,7 @@ from fileserver.server.resources import compactor, pruner
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
+from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from tests.stage5_evidence.fuzzing.costs.recipes import encode
@@ -90,6 +91,12 @@ class Subject:
 
     def install(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by a snapshot, as a follower does."""
+        chunks, survey, made = [*chunks], SnapshotSurvey(self.store.sealer.table), []
+        for chunk in chunks:
+            self.take_turn(partial(survey.feed, chunk))
+        self.take_turn(lambda: made.append(self.store.unload()))
+        while made:
+            self.take_turn(lambda: next(made[0], True) and made.clear())
         restore = self.store.begin_restore()
         for chunk in chunks:
             self.take_turn(partial(restore.feed, chunk))
