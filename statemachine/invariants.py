@@ -141,7 +141,7 @@ class InvariantChecker:
         leads_on = seen.role is Role.LEADER and raft.role is Role.LEADER and seen.current_term == raft.current_term
         if leads_on and unchanged_until < seen.last_index:
             raise InvariantViolation(f"leader {raft.server_id} has overwritten entries behind {unchanged_until}")
-        first_changed = max(unchanged_until, log.base_index) + 1
+        first_changed = max(unchanged_until, log.memory_base) + 1
         if first_changed > log.last_index:
             return
         previous_term = log.term_at(first_changed - 1)
@@ -260,7 +260,7 @@ def _check_fields(raft: Raft, stretches: list[tuple[int, int]]) -> None:
     on_disk_alone = log.memory_base if log.memory_base > log.base_index else 0
     _demand(
         raft,
-        on_disk_alone <= min(raft.commit_index, raft.persisted_index),
+        on_disk_alone <= min(max(raft.commit_index, raft.unloaded_index), raft.persisted_index),
         "entries were dropped from memory before they were committed and saved",
     )
     _demand(raft, raft.known_commit_index >= raft.commit_index, "more is committed than any leader said")

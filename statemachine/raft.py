@@ -196,8 +196,7 @@ class Raft(Core):
             case EntriesRead():
                 self._state.entries_read(event)
             case LimitMemory():
-                # What is applied and on disk is only needed by followers that are far behind.
-                last_index = min(event.applied_index, self.commit_index, self.persisted_index)
+                last_index = min(event.last_index, self.commit_index, self.persisted_index)
                 self.log.limit_memory(event.bytes_max, last_index)
             case SnapshotTaken():
                 snapshots.snapshot_taken(self, event)

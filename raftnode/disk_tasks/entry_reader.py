@@ -1,33 +1,52 @@
-"""Reads entries that are no longer in memory, for followers that are far behind.
+"""Reads entries that are not in memory, for followers that are far behind and for this server's own replica.
 
-Reading happens in a worker thread, because a slow disk must not delay heartbeats.
+A leader reads for followers in a worker thread, because a slow disk must not delay heartbeats. The replica's entries
+are read in place, a frame or so at a time: they have just been written or checked, so the system usually has them.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from raftnode.runtime import Runtime
+from raftnode.storage.errors import LogCorrupt
 from raftnode.storage.storage import EntriesGone, Storage
 from statemachine.interface.events import EntriesRead, Event
 from statemachine.interface.ready import EntriesToRead
+from statemachine.raft import Raft
 
 
 class EntryReader:
     """Reads entries in the order in which they are requested."""
 
-    def __init__(self, storage: Storage, step: Callable[[Event], None], runtime: Runtime) -> None:
+    def __init__(self, raft: Raft, storage: Storage, step: Callable[[Event], None], runtime: Runtime) -> None:
         """``step`` is called with the result of each request."""
+        self._raft = raft
         self._storage = storage
+        self._ahead: Sequence[bytes] = ()
+        """Committed entries from `_ahead_index` on. A large frame takes many turns to apply, and is read once."""
+        self._ahead_index = 0
         self._step = step
         self._runtime = runtime
-        self._queue: deque[EntriesToRead] = deque()
+        self._queue: deque[tuple[int, EntriesToRead]] = deque()
         self._work = runtime.signal()
+
+    def committed(self, first_index: int, last_index: int) -> Sequence[bytes]:
+        """Return at least the first of some committed entries. Raises LogCorrupt, DiskFailed."""
+        if not 0 <= first_index - self._ahead_index < len(self._ahead):
+            on_disk_index = min(self._raft.commit_index, self._raft.log.memory_base)
+            self._ahead_index, self._ahead = first_index, self._storage.read_entries(first_index, on_disk_index)
+        return self._ahead[first_index - self._ahead_index : last_index + 1 - self._ahead_index]
+
+    def backwards(self) -> Iterator[bytes]:
+        """Yield the entries that are only on disk, the newest first. Raises LogCorrupt, DiskFailed."""
+        for index in range(self._raft.log.memory_base, self._raft.log.base_index, -1):
+            yield from self._storage.read_entries(index, index)
 
     def read(self, wanted: Iterable[EntriesToRead]) -> None:
         """Request entries. Each request leads to an EntriesRead event, without entries if a snapshot replaced them."""
-        self._queue.extend(wanted)
+        self._queue.extend((self._raft.current_term, each) for each in wanted)
         self._work.set()
 
     async def run(self) -> None:
@@ -36,7 +55,7 @@ class EntryReader:
             await self._work.wait()
             self._work = self._runtime.signal()
             while self._queue:
-                wanted = self._queue.popleft()
+                term, wanted = self._queue.popleft()
                 entries: tuple[bytes, ...] = ()
                 try:
                     entries = await self._runtime.run_blocking(
@@ -44,4 +63,8 @@ class EntryReader:
                     )
                 except EntriesGone:
                     pass
-                self._step(EntriesRead(wanted.to, wanted.first_index, entries))
+                except LogCorrupt:
+                    if term == self._raft.current_term:
+                        raise
+                if term == self._raft.current_term:  # Otherwise another leader may have replaced uncommitted entries.
+                    self._step(EntriesRead(wanted.to, wanted.first_index, entries))

@@ -7,6 +7,9 @@ last leader's term, if anything is ever due.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import chain
+
 from raftnode.cluster_clock import ClusterClock
 from raftnode.runtime import Runtime
 from raftnode.sessions import entries
@@ -27,10 +30,13 @@ def saved_time_us(recovered: Recovered, last_term: int) -> int:
     return recovered.clock_us if recovered.clock_term in (None, last_term) else 0
 
 
-def latest_time_us(recovered: Recovered, log: Log, replica: Replica) -> int:
-    """Return the latest cluster time that a starting server knows of, from its clock file, log or state."""
+def latest_time_us(recovered: Recovered, log: Log, replica: Replica, unloaded: Iterable[bytes] = ()) -> int:
+    """Return the latest cluster time that a starting server knows of, from its clock file, log or state.
+
+    ``unloaded`` yields the entries that are only on disk, the newest first.
+    """
     in_memory = log.entries(log.memory_base + 1, log.last_index)
-    last_stamp_us = next(filter(None, map(entries.stamp_of, reversed(in_memory))), 0)
+    last_stamp_us = next(filter(None, map(entries.stamp_of, chain(reversed(in_memory), unloaded))), 0)
     return max(saved_time_us(recovered, log.last_term), last_stamp_us, replica.clock_us)
 
 

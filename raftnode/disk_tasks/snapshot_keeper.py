@@ -2,7 +2,7 @@
 
 **When.** A snapshot is made after a certain amount of log was applied: `LOG_GROWTH` times the size of the last
 snapshot, so that the cost of snapshots stays proportional to the changes (thesis 5.1.2). There is a minimum, and a
-maximum, since a starting server has to load the log that follows its snapshot. It also creates that log's attachments
+maximum, since a starting server has to apply the log that follows its snapshot. It also creates that log's attachments
 again, which may be far larger than their compressed entries, so the same amount of them leads to a snapshot too.
 
 **What is kept.** On disk, the log reaches back to the previous snapshot, so that a server can start even if its newest
@@ -39,7 +39,9 @@ from contextlib import closing, suppress
 from raftnode.attachments import Attachments, Survey
 from raftnode.disk_tasks.saver import Saver
 from raftnode.runtime import Runtime, Say
+from raftnode.sessions.entries import NEEDED_AT_START
 from raftnode.sessions.replica import Replica
+from raftnode.storage.log_recovery import LoadLimit
 from raftnode.storage.storage import (
     DiskFailed,
     DiskFull,
@@ -117,9 +119,8 @@ class SnapshotKeeper:
         self._runtime = runtime
         self._log_bytes_max = self._due_log_bytes = log_bytes_max
         self._memory_bytes_max = log_bytes_max // MEMORY_FRACTION
-        self._counted_index = replica.applied_index
         self._applied_bytes = 0
-        """The size of all entries applied since the start, up to the counted index."""
+        """The size of all entries applied since the start."""
         self._covered_bytes = 0
         """How many of these bytes the last snapshot covers."""
         self._covered_attachment_bytes = 0
@@ -149,20 +150,16 @@ class SnapshotKeeper:
             attachments is not None and attachments.created_bytes - self._covered_attachment_bytes >= due_bytes
         )
 
-    def check(self) -> None:
+    def check(self, applied_bytes: int) -> None:
         """Make a snapshot if it is due, and limit the log's memory. Call this after applying entries."""
-        self._count_applied()
+        self._applied_bytes += applied_bytes
         log = self._raft.log
         if log.memory_bytes > self._memory_bytes_max:
             kept_bytes = self._memory_bytes_max - self._memory_bytes_max // MEMORY_DROPPED_FRACTION
-            self._raft.step(LimitMemory(kept_bytes, self._replica.applied_index), self._runtime.now_us())
+            # Unapplied entries go too: a follower that catches up can receive them much faster than it applies them.
+            self._raft.step(LimitMemory(kept_bytes, self._raft.commit_index), self._runtime.now_us())
         if self._is_due:
             self._wanted.set()
-
-    def _count_applied(self) -> None:
-        applied_index = self._replica.applied_index
-        self._applied_bytes += sum(map(len, self._raft.log.entries(self._counted_index + 1, applied_index)))
-        self._counted_index = applied_index
 
     def request(self) -> None:
         """Make a snapshot soon, whether or not one is due."""
@@ -361,7 +358,6 @@ class SnapshotKeeper:
             return
         self._set_due(meta)
         self._step(SnapshotInstalled(meta.index, meta.term, meta.size_bytes, self._replica.members))
-        self._counted_index = meta.index
         self._covered_bytes = self._applied_bytes
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)
@@ -427,6 +423,11 @@ class SnapshotKeeper:
             await self._runtime.sleep(NO_ROOM_PAUSE_US if self._storage.disk_full else FETCH_PAUSE_US)
         self.installing = True
         return has_all
+
+
+def load_limit(log_bytes_max: int) -> LoadLimit:
+    """Return the limit with which a starting server has no more of its log in memory than a running one."""
+    return LoadLimit(log_bytes_max // MEMORY_FRACTION, NEEDED_AT_START)
 
 
 def load_at_start(replica: Replica, snapshots: SnapshotStore, meta: SnapshotMeta) -> None:

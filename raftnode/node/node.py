@@ -152,7 +152,9 @@ class Node:
         )
         if self.raft.configuration is not options.configuration:
             self.raft.choose_peers()
-        self.clock: Final = ClusterClock(self._now_us, latest_time_us(recovered, self.raft.log, self.replica))
+        self._entry_reader = EntryReader(self.raft, storage, self._step, runtime)
+        clock_us = latest_time_us(recovered, self.raft.log, self.replica, self._entry_reader.backwards())
+        self.clock: Final = ClusterClock(self._now_us, clock_us)
         self._appender = LogAppender(self.raft, self.replica, self.clock, options.round_bytes_enough)
         self._proposer = Proposer(
             self.raft,
@@ -184,7 +186,6 @@ class Node:
         self._attachments: Attachments | None = None
         self._gate: EntryGate | None = None
         self._is_saturated = False
-        self._entry_reader = EntryReader(storage, self._step, runtime)
         self.disk_space: Final = DiskSpace(self.raft, storage, self._step, log, self._snapshots.free_disk, runtime)
         self._followed: tuple[int | None, int] = (None, 0)
         """The leader and term of the last turn."""
@@ -570,9 +571,9 @@ class Node:
         has_news = replica.applied_index < raft.commit_index and not (self._is_saturated and self.is_applying_paused)
         if has_news:
             now_us = self._now_us()
-            self._apply_entries(now_us)
+            applied_bytes = self._apply_entries(now_us)
             self.clock.observe(replica.clock_us, now_us)
-            self._snapshots.check()
+            self._snapshots.check(applied_bytes)
             is_version_low = self._version.number < self.options.supported_version.number
             may_change_version = is_version_low and (raft.is_leader or replica.version != self._version)
             if replica.applied_index < raft.commit_index or may_change_version:
@@ -581,20 +582,23 @@ class Node:
             self._barriers.release(replica.applied_index)
         return has_news
 
-    def _apply_entries(self, now_us: int) -> None:
+    def _apply_entries(self, now_us: int) -> int:
+        """Apply at least a part of one committed entry, and return the size of the entries that are finished."""
         raft, replica = self.raft, self.replica
-        until_us = now_us + APPLY_SLICE_US
-        while replica.applied_index < raft.commit_index:
+        until_us, applied_bytes = now_us + APPLY_SLICE_US, 0
+        while True:
             first_index = replica.applied_index + 1
             last_index = min(raft.commit_index, first_index + APPLY_COUNT - 1)
-            for index, entry in enumerate(raft.log.entries(first_index, last_index), first_index):
+            read = raft.log.entries if first_index > raft.log.memory_base else self._entry_reader.committed
+            for index, entry in enumerate(read(first_index, last_index), first_index):
                 outcome = replica.apply(index, entry)
+                applied_bytes += 0 if replica.is_halfway else len(entry)
                 if outcome is not None:
                     self._proposer.applied(outcome, now_us)
                 if replica.applied_index == raft.commit_index:
-                    return
+                    return applied_bytes
                 if self._now_us() >= until_us or (self._is_saturated and self.is_applying_paused):
-                    return
+                    return applied_bytes
                 if replica.is_halfway:
                     break
 
@@ -640,7 +644,12 @@ def _restored(recovered: Recovered) -> Restored:
     """Return what Raft begins with."""
     snapshot = recovered.snapshot
     meta = SnapshotMeta(snapshot.index, snapshot.term, snapshot.size_bytes) if snapshot is not None else None
-    return Restored(hard_state=recovered.hard_state, snapshot=meta, stretches=recovered.stretches)
+    return Restored(
+        hard_state=recovered.hard_state,
+        snapshot=meta,
+        stretches=recovered.stretches,
+        unloaded_index=recovered.unloaded_index,
+    )
 
 
 def _version_in(recovered: Recovered) -> ClusterVersion:

@@ -84,6 +84,10 @@ def encode_upgrade(version: ClusterVersion) -> bytes:
     return _HEADER.pack(EntryKind.UPGRADE, 0, version.number, 0, 0) + version.release.encode()
 
 
+NEEDED_AT_START = (CONFIGURATION_KIND, _UPGRADE)
+"""The first bytes of the entries that a server acts on before they are applied."""
+
+
 def version_of(entry: bytes) -> ClusterVersion:
     """Return the cluster version that an entry raises to; the first version if it is of another kind.
 

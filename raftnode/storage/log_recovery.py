@@ -64,6 +64,15 @@ class Torn:
     """How much of it there is."""
 
 
+@attrs.frozen(slots=True)
+class LoadLimit:
+    """Leaves the older part of a long log on disk. The log can be several times as large as the state."""
+
+    bytes_max: int
+    kept_prefixes: tuple[bytes, ...]
+    """Entries that begin with one of these are loaded in any case."""
+
+
 @attrs.define
 class FoundLog:
     """The log as read so far."""
@@ -86,6 +95,8 @@ class FoundLog:
     """The segments before a gap, whose removal was interrupted."""
     covered_index: int = 0
     """The last index that the snapshot covers. To save memory, entries up to it are kept as empty ones."""
+    unloaded_index: int = 0
+    """Up to this index, the entries that a `LoadLimit` doesn't keep are empty too."""
     entries: list[bytes] = attrs.Factory(list)
     terms: list[tuple[int, int]] = attrs.Factory(list)
     """(first index, term) of each stretch of entries with the same term."""
@@ -106,7 +117,16 @@ class FoundLog:
             self.terms.append((stretch.first_index, stretch.term))
         self.entries += stretch.entries if stretch.last_index > self.covered_index else [b""] * len(stretch.entries)
 
+    def limit_memory(self, limit: LoadLimit) -> None:
+        """Replace the entries so far by empty ones if they exceed the limit."""
+        start = max(self.unloaded_index + 1 - self.first_index, 0)
+        loaded = self.entries[start:]
+        if sum(map(len, loaded)) > limit.bytes_max:
+            self.entries[start:] = [entry if entry.startswith(limit.kept_prefixes) else b"" for entry in loaded]
+            self.unloaded_index = self.next_index - 1
+
     def _truncate(self, index: int) -> None:
+        self.unloaded_index = min(self.unloaded_index, index - 1)
         del self.entries[max(index - self.first_index, 0) :]
         while self.terms and self.terms[-1][0] >= index:
             self.terms.pop()
@@ -118,6 +138,7 @@ class FoundLog:
     def reset(self, index: int) -> None:
         """Remove all entries. The log continues after ``index``."""
         self.entries.clear()
+        self.unloaded_index = 0
         self.terms.clear()
         self.index.clear()
         self.first_index = index + 1
@@ -143,7 +164,12 @@ class FoundLog:
 
 
 def find_log(
-    filesystem: FileSystem, directory: Path, names: Sequence[str], identity: StorageIdentity, covered_index: int = 0
+    filesystem: FileSystem,
+    directory: Path,
+    names: Sequence[str],
+    identity: StorageIdentity,
+    covered_index: int = 0,
+    limit: LoadLimit | None = None,
 ) -> FoundLog | None:
     """Read all segments. Return None if there are none. ``covered_index`` is the last index that a snapshot covers.
 
@@ -172,6 +198,8 @@ def find_log(
         elif (log.chain, log.sequence) != (following.chain, following.sequence):
             raise LogCorrupt(paths[position + 1], 0, f"it does not continue {path.name}")
         log.segments.append(Segment(header.number, path, end, log.next_index))
+        if limit is not None:
+            log.limit_memory(limit)
     return log
 
 

@@ -21,7 +21,7 @@ from raftnode.storage.clock_file import CLOCK_NAME, read_clock
 from raftnode.storage.errors import DiskFailed, DiskHealth, LogCorrupt, StorageError
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
-from raftnode.storage.log_recovery import FoundLog, Torn, find_log
+from raftnode.storage.log_recovery import FoundLog, LoadLimit, Torn, find_log
 from raftnode.storage.reserve import RESERVE_NAME
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.segments import segment_path
@@ -47,6 +47,8 @@ class Recovered:
     """The term saved with it. None if there is no reading, or if an earlier version wrote it."""
     damaged_snapshots: tuple[str, ...]
     """Descriptions of damaged snapshots newer than the one to start from."""
+    unloaded_index: int = 0
+    """Up to this index, empty entries stand for those that a `LoadLimit` has left on disk."""
 
     @property
     def last_index(self) -> int:
@@ -63,6 +65,7 @@ def recover(
     segment_bytes: int | None,
     *,
     is_new: bool,
+    limit: LoadLimit | None,
 ) -> tuple[SegmentedLog, SnapshotStore, Recovered]:
     """Read a directory, and prepare it for writing. :meth:`Storage.open` explains the arguments.
 
@@ -72,7 +75,7 @@ def recover(
     clock = read_clock(filesystem, directory) if CLOCK_NAME in names else (0, None)
     found_snapshots = find_snapshots(filesystem, directory, names, identity.cluster_hash, distrusted)
     covered_index = found_snapshots.good[0].index if found_snapshots.good else 0
-    found = find_log(filesystem, directory, names, identity, covered_index)
+    found = find_log(filesystem, directory, names, identity, covered_index, limit)
     temporary = [directory / name for name in names if _is_temporary(name)]
     snapshots = SnapshotStore(filesystem, directory, identity.cluster_hash, health, found_snapshots)
     if found is None:
@@ -96,7 +99,8 @@ def recover(
     damaged = tuple(
         str(damage) for index, _, damage in found_snapshots.damaged if snapshot is None or index > snapshot.index
     )
-    return log, snapshots, Recovered(found.hard_state, snapshot, first_index, stretches, found.torn, *clock, damaged)
+    recovered = Recovered(found.hard_state, snapshot, first_index, stretches, found.torn, *clock, damaged)
+    return log, snapshots, attrs.evolve(recovered, unloaded_index=found.unloaded_index if stretches else 0)
 
 
 def choose_snapshot(log: FoundLog, snapshots: FoundSnapshots) -> tuple[SnapshotMeta | None, bool]:

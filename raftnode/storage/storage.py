@@ -48,7 +48,7 @@ from raftnode.storage.errors import (
 )
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
-from raftnode.storage.log_recovery import Torn
+from raftnode.storage.log_recovery import LoadLimit, Torn
 from raftnode.storage.recovery import Recovered, recover
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotReceiver, SnapshotStore, SnapshotWriter
@@ -112,6 +112,7 @@ class Storage:
         segment_bytes: int | None = None,
         *,
         is_new: bool = True,
+        limit: LoadLimit | None = None,
     ) -> tuple[Storage, Recovered]:
         """Open a directory, creating it if necessary, and read its contents.
 
@@ -127,6 +128,7 @@ class Storage:
             segment_bytes: the size of all log segments. By default they grow.
             is_new: if there is no log, whether this is a new server. Otherwise it may have lost votes and entries, and
                 its hard state says so until another one is saved.
+            limit: how much of the log to load. By default, all entries after the snapshot.
 
         Raises:
             DirectoryInUse, WrongDirectory, LogCorrupt, SnapshotCorrupt, DiskFull, DiskFailed.
@@ -141,7 +143,7 @@ class Storage:
             raise health.error_for("opening", directory, error) from error
         try:
             log, snapshots, recovered = recover(
-                filesystem, directory, identity, health, distrusted, segment_bytes, is_new=is_new
+                filesystem, directory, identity, health, distrusted, segment_bytes, is_new=is_new, limit=limit
             )
             snapshots.remove_old()  # A power failure can bring them back.
         except OSError as error:

@@ -129,11 +129,11 @@ class SnapshotReplaced:
 class LimitMemory:
     """Drop the oldest entries from memory until the rest has at most ``bytes_max`` bytes.
 
-    Only entries that are applied and on disk are dropped. They are read back if a follower needs them.
+    Only entries up to ``last_index`` that are committed and on disk are dropped. They are read back when needed.
     """
 
     bytes_max: int
-    applied_index: int
+    last_index: int
 
 
 @value

@@ -60,6 +60,9 @@ class Core(ABC):
         self.election_timer = ElectionTimer(options, generator, now_us)
         self.output = Ready()
         self._find_configurations(self.log.first_index, self.log.entries(self.log.first_index, self.log.last_index))
+        self.unloaded_index = min(restored.unloaded_index, self.log.last_index)
+        """Up to here, even uncommitted entries may be only on disk, since the start hasn't loaded them."""
+        self.log.forget(self.unloaded_index)
 
         if self.log.base_term > self.current_term:
             # The snapshot has entries that others committed in a term that this server hadn't saved yet. So it hasn't

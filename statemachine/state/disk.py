@@ -57,6 +57,8 @@ class Restored:
     snapshot: SnapshotMeta | None = None
     stretches: tuple[Stretch, ...] = ()
     """The log's entries in order. The first one follows the snapshot or is covered by it."""
+    unloaded_index: int = 0
+    """The entries up to this index stay on disk. `stretches` needs to have only the configurations among them."""
 
     def build_log(self) -> tuple[Log, bool]:
         """Return the log after the snapshot, and whether the entries on disk agree with the snapshot.

@@ -120,7 +120,8 @@ class Log:
         self.memory_bytes += sum(map(len, entries))
 
     def truncate(self, last_index: int) -> None:
-        """Drop all entries after ``last_index``, which is at least ``memory_base``."""
+        """Drop all entries after ``last_index``, which is at least ``base_index``."""
+        self.memory_base = min(self.memory_base, last_index)
         self._drop_from_memory(last_index - self.memory_base, len(self._entries))
         keep = bisect_right(self._stretch_firsts, last_index)
         del self._stretch_firsts[keep:]

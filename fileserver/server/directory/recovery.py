@@ -17,6 +17,7 @@ from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
+from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.node.node import Node
 from raftnode.storage.filesystem import VerifyingFileSystem
 from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage, StorageError, StorageIdentity
@@ -73,6 +74,7 @@ def _open(
         VerifyingFileSystem(),
         damaged,
         is_new=identity.is_founder(directory),
+        limit=load_limit(config.snapshot_log_bytes),
     )
     try:
         identity.unmark_founder(directory)

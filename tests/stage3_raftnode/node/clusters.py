@@ -17,6 +17,7 @@ import attrs
 import trio
 from trio._core import _run
 
+from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.network.handshake import Hello
 from raftnode.network.inbox import Inbox
 from raftnode.network.links import Address
@@ -143,7 +144,8 @@ class Server:
         self.boots += 1
         generator = Random(f"{cluster.seed} {self.server_id} {self.boots}")
         identity = StorageIdentity("demo", self.server_id)
-        self.storage, recovered = Storage.open(self.directory, identity, self.filesystem)
+        limit = load_limit(self.snapshot_log_bytes or cluster.snapshot_log_bytes)
+        self.storage, recovered = Storage.open(self.directory, identity, self.filesystem, limit=limit)
         self.machine = ListMachine()
         options = NodeOptions(
             server_id=self.server_id,

@@ -106,3 +106,32 @@ async def test_a_damaged_log_ends_the_server_that_has_to_read_it(autojump_clock:
         assert isinstance(leader.ended_by, BaseExceptionGroup)
         assert leader.ended_by.split(LogCorrupt)[1] is None
         await cluster.until(lambda: len(follower.items) == COUNT + 1)
+
+
+async def test_a_long_log_is_replayed_from_disk(autojump_clock: MockClock) -> None:
+    """The new leader also serves a follower from there, before it knows that the entries are committed."""
+    async with open_cluster(3, snapshot_log_bytes=LOG_BYTES) as cluster:
+        leader, follower = await behind(cluster)
+        for server in cluster.others(follower):
+            await server.kill()
+        await leader.start()
+        assert leader.node.raft.log.memory_bytes <= MEMORY_BYTES_MAX
+        cluster.network.heal_all()
+        await cluster.until(lambda: len(leader.items) == len(follower.items) == COUNT + 1)
+        assert leader.items == follower.items
+
+
+async def test_uncommitted_entries_that_were_not_loaded_are_replaced(autojump_clock: MockClock) -> None:
+    async with open_cluster(3, snapshot_log_bytes=LOG_BYTES) as cluster:
+        old = await cluster.wait_leader()
+        await old.append(b"first")
+        cluster.cut_off(old)
+        cluster.break_links(old)
+        old.submit(b"lost" + bytes(LOG_BYTES // 2))
+        await (await cluster.wait_leader(cluster.others(old))).append(b"second")
+        await old.kill()
+        await old.start()
+        assert old.node.raft.log.memory_base == old.node.raft.log.last_index
+        cluster.network.heal_all()
+        await cluster.settle()
+        assert old.items == [b"first", b"second"]

@@ -53,6 +53,7 @@ from fileserver.store.formats.batches import Payload, blobs_in
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from raftnode.attachments import ApplicationMessage
+from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.network import codec
 from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox
@@ -650,7 +651,11 @@ class SimulatedServer:
     def _open_storage(self, distrusted: Collection[Path] = ()) -> tuple[Storage, Recovered]:
         identity = StorageIdentity(self.environment.config.cluster, self.server_id)
         segment_bytes = self.environment.options.segment_bytes
-        return Storage.open(self.directory, identity, self.disk, distrusted, segment_bytes, is_new=self._is_new)
+        # The other servers load all entries, so that their blobs can be checked.
+        limit = load_limit(self.options.snapshot_log_bytes) if self.server_id % 2 else None
+        return Storage.open(
+            self.directory, identity, self.disk, distrusted, segment_bytes, is_new=self._is_new, limit=limit
+        )
 
     def crash(self, why: str, *, power_cut: bool) -> None:
         """End at once, as by kill -9. A power cut also loses what wasn't flushed."""
