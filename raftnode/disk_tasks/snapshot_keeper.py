@@ -438,6 +438,7 @@ def load_at_start(replica: Replica, snapshots: SnapshotStore, meta: SnapshotMeta
     restore = replica.begin_restore()
     for chunk in snapshots.read(meta):
         restore.feed(chunk)
+        del chunk  # The next chunk reuses its memory.
     restore.finish()
 
 

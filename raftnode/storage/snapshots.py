@@ -448,12 +448,14 @@ def _read_chunks(
         begin = offset + CHUNK_HEAD.size
         if begin + size_bytes > end:
             raise SnapshotCorrupt(path, offset, "a chunk extends past the end")
-        data = filesystem.read(handle, size_bytes + CHUNK_HEAD.size, begin)
-        chunk, head = data[:size_bytes], data[size_bytes:]
+        chunk = filesystem.read(handle, size_bytes, begin)
+        head = filesystem.read(handle, CHUNK_HEAD.size, begin + size_bytes)
         check = checksum(chunk, check)
         if check != chunk_check or len(head) != CHUNK_HEAD.size:
             raise SnapshotCorrupt(path, offset, "a chunk's checksum is wrong")
         yield chunk
+        # The next chunk has to reuse this memory. Otherwise content moves in, and leaves gaps of a third of its size.
+        del chunk
         offset = begin + size_bytes
         count += 1
         data_bytes += size_bytes
