@@ -125,6 +125,8 @@ class SnapshotKeeper:
         """How many of these bytes the last snapshot covers."""
         self._covered_attachment_bytes = 0
         self._is_reading_state = False
+        self._begun_at_bytes = 0
+        """How many of the applied bytes the snapshot covers that is being made."""
         self._is_requested = False
         """Whether to make a snapshot although none is due; for example because the newest one is damaged."""
         self._without_fallback: SnapshotMeta | None = None
@@ -149,6 +151,11 @@ class SnapshotKeeper:
         return self._applied_bytes - self._covered_bytes >= due_bytes or (
             attachments is not None and attachments.created_bytes - self._covered_attachment_bytes >= due_bytes
         )
+
+    @property
+    def is_outpaced(self) -> bool:
+        """Whether much was applied since a snapshot began, which holds whatever has been overwritten since."""
+        return self._is_reading_state and self._applied_bytes - self._begun_at_bytes > self._memory_bytes_max
 
     def check(self, applied_bytes: int) -> None:
         """Make a snapshot if it is due, and limit the log's memory. Call this after applying entries."""
@@ -299,7 +306,7 @@ class SnapshotKeeper:
         assert term is not None, "the last applied entry is in the log, or just before it"
         writer = self._storage.snapshots.create(replica.applied_index, term)
         chunks = replica.snapshot()
-        self._is_reading_state = True
+        self._is_reading_state, self._begun_at_bytes = True, self._applied_bytes
         try:
             while group := await self._next_chunks(chunks):
                 await self._runtime.run_blocking(_append_all, writer.append, group)

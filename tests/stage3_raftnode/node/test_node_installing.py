@@ -1,14 +1,17 @@
-"""Failures after a follower has freed its state for a received snapshot."""
+"""Servers catch up with memory for only one state."""
 
 from __future__ import annotations
 
 import pytest
+import trio
 from trio.testing import MockClock
 
+from raftnode.disk_tasks import snapshot_keeper
+from raftnode.node import node
 from raftnode.storage.errors import DiskFailed
 from tests.stage3_raftnode.node.clusters import open_cluster
 from tests.stage3_raftnode.node.machines import ListRestore
-from tests.stage3_raftnode.node.test_node_snapshots import LOG_BYTES, behind, snapshots
+from tests.stage3_raftnode.node.test_node_snapshots import LOG_BYTES, append_in_tens, behind, snapshots
 
 
 @pytest.mark.parametrize("error", [ValueError("nonsense"), DiskFailed("the power is cut")], ids=str)
@@ -31,4 +34,30 @@ async def test_a_follower_that_stops_while_loading_comes_back(
         await follower.cut_power()
         assert (snapshots(follower) == before) == isinstance(error, ValueError)
         await follower.start(after_failure=True)
+        await cluster.settle()
+
+
+async def test_a_starting_server_lets_its_snapshot_finish_before_it_applies_much_more(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An open snapshot keeps everything in memory that is overwritten meanwhile."""
+
+    async def run_slowly(function, *arguments):
+        await trio.sleep(0.5 if follower.machine.snapshots_open else 0)
+        return function(*arguments)
+
+    monkeypatch.setattr(snapshot_keeper, "WRITE_BYTES", 1)
+    monkeypatch.setattr(node, "APPLY_SLICE_US", 0)
+    async with open_cluster(3) as cluster:
+        leader = await cluster.wait_leader()
+        follower = cluster.others(leader)[0]
+        await append_in_tens(leader, 300, b"x" * 50)
+        await cluster.settle()
+        await follower.kill()
+        follower.snapshot_log_bytes, follower.run_blocking = LOG_BYTES, run_slowly
+        await follower.start()
+        await cluster.until(lambda: follower.machine.snapshots_open)
+        await trio.sleep(0.4)
+        assert len(follower.items) < 100
+        monkeypatch.undo()
         await cluster.settle()
