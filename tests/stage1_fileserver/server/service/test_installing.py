@@ -12,9 +12,10 @@ from fileserver.model.commands import Write
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.store.content.blob_table import BlobTable
-from fileserver.store.formats.snapshot_chunks import PIECES, BadSnapshot
+from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, RESERVED, STAGING, BadSnapshot
 from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
+from fileserver.store.tables.freeing import free_in_steps
 from tests.support.fake_backend import Client
 
 CATCHING_UP = encode_error(NotApplied(Reason.CATCHING_UP))
@@ -79,3 +80,18 @@ def test_a_watch_continues_with_the_changes_in_the_snapshot() -> None:
 def test_the_survey_refuses_an_invalid_blob() -> None:
     with pytest.raises(BadSnapshot, match="an extent is invalid"):
         SnapshotSurvey(BlobTable()).feed(cbor2.dumps((PIECES, (0, 0, 0))))
+
+
+def test_the_survey_does_not_ask_for_the_blobs_of_unfinished_uploads() -> None:
+    survey = SnapshotSurvey(BlobTable())
+    upload = (PIECES, (1, 9, 0)), (STAGING, 1, 1, 9), (RESERVED, 1, 1, b"a", 9)
+    for fields in ((BLOBS, 3, 0), *upload, (PIECES, (2, 9, 0))):
+        survey.feed(cbor2.dumps(fields))
+    assert [*survey.promised] == [(1, 9, 0)]
+    assert [blob.id for blob in survey.blobs] == [(2, 9, 0)]
+
+
+def test_freeing_leaves_alone_what_is_still_in_use() -> None:
+    in_use = dict.fromkeys(range(5000), b"")
+    assert len([*free_in_steps([[in_use, in_use.copy()]])]) >= 9
+    assert len(in_use) == 5000
