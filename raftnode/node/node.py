@@ -569,7 +569,7 @@ class Node:
         if self._snapshots.installing:
             return False
         has_news = replica.applied_index < raft.commit_index and not (self._is_saturated and self.is_applying_paused)
-        if has_news and not self.submissions.session and self._snapshots.is_outpaced:
+        if has_news and not self.submissions.session and self._snapshots.is_outpaced and not replica.is_halfway:
             # Nothing else slows down a backlog, and no change is served before this server has a session.
             self._snapshots.check(0)
             return False
