@@ -23,6 +23,7 @@ from fileserver.model.names import path_of
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
+from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import (
     IN_PIECES,
     IN_PLAIN,
@@ -100,7 +101,8 @@ def _row_chunks(rows: Sequence[Row], writer: PieceWriter) -> Iterator[bytes]:
 class KeptReader:
     """Adds the chunks to a new state. The methods raise LookupError, OverflowError, TypeError or ValueError."""
 
-    def __init__(self, state: State, reader: PieceReader) -> None:
+    def __init__(self, state: State, reader: PieceReader, short: ShortValues) -> None:
+        self._short: Final = short
         self._state: Final = state
         self._reader: Final = reader
         self._totals: tuple[int, bytes] = 0, b"0"
@@ -127,7 +129,7 @@ class KeptReader:
         places = [place for place, content in enumerate(contents) if content == IN_PLAIN]
         for place, rope in zip(places, self._reader.take_plain(), strict=True):
             contents[place] = rope
-        self._state.kept.put(*map(self._row, fields, contents))
+        self._state.kept.put(*map(self._row, fields, self._short.share(contents)))
 
     def _row(self, fields: list[Any], content: Any) -> Row:
         last, (client, *pairs) = self._last, fields[_CONTENT_AT + 1 :]

@@ -35,6 +35,7 @@ from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
 from fileserver.store.formats.released import legacy
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
+from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     BLOBS,
@@ -114,7 +115,7 @@ class StoreSnapshot:
         unfinished = () if state.unfinished_import is None else attrs.astuple(state.unfinished_import)
         self._header = (HEADER, FORMAT, state.version, state.clock_us, *_Totals.of(state), *unfinished)
         self._stagings = state.stagings.staged()
-        self._multipart = state.multipart.copy()
+        self._multipart = state.multipart.copy_unsorted()
         self._clients = state.clients.copy()
         self._users = state.users.copy()
         self._lock_chunks = lock_chunks(state.locks)
@@ -245,6 +246,7 @@ class StoreRestore:
     _history: HistoryRestore | None = attrs.field(default=None, init=False)
     _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
     _reader: PieceReader = attrs.field(init=False, repr=False)
+    _short: ShortValues = attrs.field(factory=ShortValues, init=False, repr=False)
     _kept: KeptReader = attrs.field(init=False, repr=False)
     _multipart: MultipartUpload | None = attrs.field(default=None, init=False, repr=False)
     """The upload whose parts are being read."""
@@ -256,7 +258,7 @@ class StoreRestore:
     def __attrs_post_init__(self) -> None:
         """Create the readers of pieces and of kept versions."""
         self._reader = PieceReader(self._state.sealer)
-        self._kept = KeptReader(self._state, self._reader)
+        self._kept = KeptReader(self._state, self._reader, self._short)
 
     @property
     def blobs(self) -> Collection[Blob]:
@@ -414,7 +416,7 @@ class StoreRestore:
         sizes = [*map(size_of if tuple in map(type, contents) else len, contents)]
         if self._reader.has_rope:
             raise BadSnapshot("there are pieces that belong to no file")
-        self._state.table.load(names, versions, deadlines, sizes, contents, dates)
+        self._state.table.load(names, versions, deadlines, sizes, self._short.share(contents), dates)
 
     def _read_flags(self, fields: list[Any]) -> None:
         names, column = fields
@@ -425,7 +427,10 @@ class StoreRestore:
         for _, group in groupby(sorted(fields, key=len), len):
             items = [*group]
             if by_column := usual_attributes(items):
-                self._state.table.load_attributes(*by_column)
+                names, columns = by_column
+                self._state.table.load_attributes(
+                    names, [(keys, self._short.share(values)) for keys, values in columns]
+                )
             else:
                 for name, *pairs in items:
                     self._load_attributes(name, tuple(map(tuple, pairs)))

@@ -78,6 +78,10 @@ class MultipartTable:
         """Return all uploads by path and id."""
         return [*map(self._uploads.__getitem__, self._uploads)]
 
+    def copy_unsorted(self) -> list[MultipartUpload]:
+        """Return all uploads in the order of their last changes. This looks up no key, so a million cause no pause."""
+        return [*dict.values(self._uploads)]
+
     def scan(self, prefixes: tuple[Name, ...], start: Name = b"", after: bytes = b"") -> Iterator[MultipartUpload]:
         """Yield the uploads with one of the prefixes by path and id, after the id ``after`` of the name ``start``."""
         return merge(*(self._scan(prefix, (path_of(start), start, after)) for prefix in prefixes), key=_key)
