@@ -30,7 +30,7 @@ from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
-from fileserver.server.service.batches import ChangeBatch, QueryBatch
+from fileserver.server.service.batches import ChangeBatch, QueryBatch, confirmation
 from fileserver.server.service.scheduler import Scheduler, processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
@@ -70,22 +70,42 @@ class AloneBackend:
     def turn(self) -> None:
         """Remove expired files, and apply the batches that have been submitted."""
         store, clock_us = self.store, self.clock_us()
-        if not store.begin_to_advance(clock_us):
+        was_halfway = store.is_halfway
+        if not was_halfway:
+            if not store.begin_to_advance(clock_us):
+                self._wake()
+                return
+            store.advance(clock_us)
+        steps = 0
+        while self._batches and steps < store.meter.slice_steps:
+            self._apply_slice(clock_us)
+            steps += store.meter.batch_steps
+            if was_halfway or store.is_halfway:
+                break
+        if self._batches:
             self._wake()
+        self._clock_waiters.tell(store.clock_us)
+
+    def _apply_slice(self, clock_us: int) -> None:
+        store, batch = self.store, self._batches.popleft()
+        payload = b"" if store.is_halfway else batch.encode(SUPPORTED_VERSION, self._date.read_us())
+        results = store.apply_slice(clock_us, self.session, BytesIO(payload))
+        if results is None:
+            self._batches.appendleft(batch)
             return
-        store.advance(clock_us)
-        while self._batches:
-            batch = self._batches.popleft()
-            self._changes += 1
-            payload = batch.encode(SUPPORTED_VERSION, self._date.read_us())
-            batch.applied(store.apply(clock_us, self.session, BytesIO(payload)))
-        self._clock_waiters.tell(clock_us)
+        self._changes += 1
+        if len(results) == len(batch.proposals):
+            batch.applied(results)
+            return
+        if self.memory.refusal is None:
+            self._batches.append(confirmation(store.meter))
+        self._batches.extend(batch.partly_applied(results, self.memory.refusal))
 
     def pruner(self, scheduler: Scheduler, sleep: Callable[[int], Awaitable[None]]) -> Pruner:
         """Return the task that follows the wall clock and removes what is due."""
 
         async def execute(payload: bytes) -> None:
-            while not self.store.begin_to_advance(clock_us := self.clock_us()):
+            while self.store.is_halfway or not self.store.begin_to_advance(clock_us := self.clock_us()):
                 await sleep(0)
             self.store.apply(clock_us, self.session, BytesIO(payload))
             self._wake()

@@ -23,7 +23,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator, Iterable
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
@@ -96,6 +96,15 @@ class Meter:
         """Refuse the proposal if its budget is spent. Call this only while the proposal has changed nothing."""
         if self.is_spent:
             raise Refused(Invalid(Reason.TOO_MUCH_WORK))
+
+    def for_each(self, items: Iterable[T], action: Callable[[T], object]) -> Work[None]:
+        """Do something for many files or versions, with pauses."""
+        paused_at = self.steps
+        for count, item in enumerate(items, 1):
+            action(item)
+            if not count % self.slice_files or self.steps - paused_at >= self.slice_steps:
+                paused_at = self.steps
+                yield
 
     def postpones(self, *, copies: bool) -> bool:
         """Return whether the next proposal has to wait for another batch."""

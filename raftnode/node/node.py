@@ -220,7 +220,7 @@ class Node:
     @property
     def is_applying_paused(self) -> bool:
         """Whether committed entries have to wait. A leader with a full disk goes on, since only deletes make room."""
-        return self._is_saturated and not (self.raft.is_leader and self.disk_space.is_full)
+        return self._is_saturated and not (self.replica.is_halfway or (self.raft.is_leader and self.disk_space.is_full))
 
     @property
     def is_left_behind(self) -> bool:
@@ -589,10 +589,10 @@ class Node:
     def _apply_entries(self, now_us: int) -> int:
         """Apply at least a part of one committed entry, and return the size of the entries that are finished."""
         raft, replica = self.raft, self.replica
-        until_us, applied_bytes = now_us + APPLY_SLICE_US, 0
+        until_us, applied_bytes, was_halfway = now_us + APPLY_SLICE_US, 0, replica.is_halfway
         while True:
             first_index = replica.applied_index + 1
-            last_index = min(raft.commit_index, first_index + APPLY_COUNT - 1)
+            last_index = first_index if replica.is_halfway else min(raft.commit_index, first_index + APPLY_COUNT - 1)
             read = raft.log.entries if first_index > raft.log.memory_base else self._entry_reader.committed
             for index, entry in enumerate(read(first_index, last_index), first_index):
                 outcome = replica.apply(index, entry)
@@ -605,6 +605,8 @@ class Node:
                     return applied_bytes
                 if replica.is_halfway:
                     break
+                if was_halfway:  # Clients wait during a long entry, so they get a turn before the next one.
+                    return applied_bytes
 
     # Sending
 

@@ -66,6 +66,8 @@ class Machine(Protocol):
     def apply(self, clock_us: int, session: int, payload: Payload) -> Results:
         """Execute a batch at this cluster time. An empty payload is a batch that was withdrawn.
 
+        Return None if only a part is done. The same call is then repeated, unless a restore comes first.
+
         Raises:
             BadEntry: the batch can't be read.
         """
@@ -182,7 +184,7 @@ class Replica:
     def apply(self, index: int, entry: bytes) -> Outcome:
         """Apply the committed entry at ``index``, the next one.
 
-        If it makes too much due for one call, only a part is done and `is_halfway` is set: call again with the same
+        If it is too much work for one call, only a part is done and `is_halfway` is set: call again with the same
         entry.
 
         Raises:
@@ -202,8 +204,10 @@ class Replica:
                     return None
                 self.clock_us = stamp_us
             if kind == _BATCH:
-                self.history = CHECKSUM(entry, self.history)
+                earlier, self.history = self.history, CHECKSUM(entry, self.history)
                 outcome = self._apply_batch(session, sequence, acknowledged, payload)
+                if self.is_halfway:
+                    self.history = earlier
             elif kind == _EARLIER_BATCH:
                 outcome = self._apply_batch(session, sequence, acknowledged, payload)
             else:
@@ -215,7 +219,8 @@ class Replica:
                 elif kind == EntryKind.UPGRADE:
                     self.upgrade(entries.version_of(entry))
                     self.members_index = 0 if self.members is None else index
-        self.applied_index = index
+        if not self.is_halfway:
+            self.applied_index = index
         return outcome
 
     def upgrade(self, version: ClusterVersion) -> None:
@@ -271,6 +276,9 @@ class Replica:
             missing = session is not None and sequence > session.sequence
             return BatchOutOfSequence(number) if missing else None
         results = self.machine.apply(self.clock_us, number, payload)
+        self.is_halfway = results is None
+        if self.is_halfway:
+            return None
         session.sequence = sequence
         kept = session.results
         kept[sequence] = self.machine.results_to_keep(results)

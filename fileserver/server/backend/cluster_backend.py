@@ -84,7 +84,7 @@ class ClusterBackend:
         self.date: Final = ClusterDate(store, wall_us, runtime.now_us, self.clock_us)
         self.date_exchange: Final = DateExchange(self.date, store, node, runtime)
         self._changes: Final = new_changes(
-            node, store, self._clock, self.answer_times, self.date_exchange.batch_date_us
+            node, store, self._clock, self.answer_times, self.date_exchange.batch_date_us, self._check_memory
         )
         self._uploads: Final = PendingBlobs(node, blobs, self._clock)
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
@@ -106,6 +106,11 @@ class ClusterBackend:
             self._date_older_files()
         if self._clock_waiters.heap:
             self._clock_waiters.tell(self.store.clock_us)
+
+    def _check_memory(self) -> Error | None:
+        """Measure the free memory, and return an error if any server has too little."""
+        elsewhere = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if self._node.disk_space.refuses_growth else None
+        return self.memory.refusal or elsewhere
 
     def _date_older_files(self) -> None:
         """Let the leader propose an empty batch after an upgrade. Its date becomes that of the existing files."""

@@ -29,13 +29,13 @@ class StoreMachine:
 
     store: Store
 
-    def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
-        """Run a batch and return its results. Raises BadEntry."""
+    def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result] | None:
+        """Run a batch and return its results, or None after a slice of a long batch. Raises BadEntry."""
         if payload.tell() == len(payload.getvalue()):  # It was withdrawn.
             self.store.advance(clock_us)
             return []
         try:
-            return self.store.apply(clock_us, session, payload)
+            return self.store.apply_slice(clock_us, session, payload)
         except BadBatch as error:
             raise BadEntry(f"a batch can't be read: {error}") from error
 

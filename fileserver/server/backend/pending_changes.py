@@ -16,10 +16,10 @@ from functools import partial
 import attrs
 
 from fileserver.model.commands import Result, name_in
-from fileserver.model.errors import OutcomeUnknown
+from fileserver.model.errors import Error, OutcomeUnknown
 from fileserver.server.backend.request_clock import RequestClock
 from fileserver.server.service.answer_times import AnswerTimes
-from fileserver.server.service.batches import ChangeBatch
+from fileserver.server.service.batches import ChangeBatch, confirmation
 from fileserver.store.formats.results import RestoredResults
 from fileserver.store.store import Store
 from raftnode.node.node import Node
@@ -44,6 +44,7 @@ class PendingChanges:
     _clock: RequestClock
     _times: AnswerTimes
     _date_us: Callable[[], int]
+    _check_memory: Callable[[], Error | None]
     gathering: ChangeBatch | None = attrs.field(default=None, init=False)
     _gathering_since_us: int = attrs.field(default=0, init=False)
     _overhead_bytes: int = attrs.field(default=0, init=False)
@@ -103,12 +104,27 @@ class PendingChanges:
 
     def _applied(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
         """Answer the clients of a batch that this server's replica has applied."""
+        since_us = self.in_flight[batch].since_us
         if self._finish(batch).lane is Lane.BULK:
             self._bulk_progress_us = self._clock.now_us()
         if isinstance(results, RestoredResults):
             names = (name_in(command) for proposal in batch.proposals for command in proposal.commands)
             results = results.completed(self._store.find_version(names))
-        batch.applied(results)
+        if len(results) == len(batch.proposals):
+            batch.applied(results)
+        else:
+            self._propose_rest(batch, results, self._clock.now_us() if results else since_us)
+
+    def _propose_rest(self, batch: ChangeBatch, results: Sequence[Result], since_us: int) -> None:
+        """Propose again what the store has postponed (:mod:`fileserver.store.meter`)."""
+        meter, memory_full = self._store.meter, None
+        if meter.awaits_confirmation and (memory_full := self._check_memory()) is None:
+            self.submit(confirmation(meter), Lane.SMALL)
+        for place, rest in enumerate(batch.partly_applied(results, memory_full)):
+            if place:
+                self.gather(rest)
+            else:  # This client has probably used up the budget, so the others may pass.
+                self._node.submit(self._submission(rest, Lane.SLOW, since_us))
 
     def _finish(self, batch: ChangeBatch) -> Submission:
         changes = self.in_flight.pop(batch)

@@ -112,7 +112,7 @@ class Conversation(Generic[RequestT]):
                 if self.output.unsent_bytes > OUTPUT_BYTES_MAX:
                     self.output.awaits_room = True
                     break
-                if account.cost >= budget or scheduler.pass_budget <= 0:
+                if account.cost >= budget or scheduler.pass_budget <= 0 or self._service.store.is_halfway:
                     scheduler.end_turn(account)
                     self.resume()
                     return
@@ -232,7 +232,7 @@ class Conversation(Generic[RequestT]):
         """Answer while there is time. The rest stays linearizable, since the store only becomes more recent."""
         queries, scheduler = self._queries, self._service.scheduler
         while queries and self._long_reply is None and self.output.unsent_bytes <= OUTPUT_BYTES_MAX:
-            if scheduler.pass_budget <= 0 or self.account.cost >= BUDGET_MAX:
+            if scheduler.pass_budget <= 0 or self.account.cost >= BUDGET_MAX or self._service.store.is_halfway:
                 return
             query = queries.popleft()
             reply = self._answer(query)

@@ -52,11 +52,16 @@ class Pruner:
             if (rules.by_prefix or rules.lifecycles) and self._store.unfinished_import is None and self._is_leader():
                 await self._search()
 
+    async def _may_search(self) -> bool:
+        while self._store.is_halfway:  # The files and their kept versions may not match.
+            await self._sleep(PAUSE_US)
+        return self._is_leader()
+
     async def _search(self) -> None:
         store = self._store
         due = Due(store, self._clock_us(), self._date.passed_us())
         units = due.commands()
-        while self._is_leader() and (found := self._scheduler.take(units)):
+        while await self._may_search() and (found := self._scheduler.take(units)):
             for commands in _batches([*filter(None, found)]):
                 proposals = [Proposal((command,), author=_AUTHOR) for command in commands]
                 await self._execute(encode_batch(proposals, store.cluster_version, date_us=self._date.read_us()))

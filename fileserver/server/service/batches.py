@@ -9,11 +9,50 @@ from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Final
 
+import attrs
+
 from fileserver.model.blobs import BlobIds
-from fileserver.model.commands import Proposal, Result
+from fileserver.model.commands import ConfirmMemory, Proposal, Result
 from fileserver.model.errors import Error
 from fileserver.server.service.caller import Caller, Recipient, guarded
+from fileserver.store.commands.executor import may_copy
 from fileserver.store.formats.batches import encode_batch, with_blobs
+from fileserver.store.meter import Meter
+
+
+@attrs.frozen
+class _Continued:
+    """The recipient of a group's postponed proposals, which passes on the results of the whole group."""
+
+    recipient: Recipient
+    proposals: Sequence[Proposal]
+    results: Sequence[Result]
+
+    @property
+    def address(self) -> str:
+        return self.recipient.address
+
+    def applied(self, _proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
+        self.recipient.applied(self.proposals, [*self.results, *results])
+
+    def failed(self, error: Error) -> None:
+        self.applied((), [error] * (len(self.proposals) - len(self.results)))
+
+    def crashed(self, error: Exception) -> None:
+        self.recipient.crashed(error)
+
+
+def _continued(recipient: Recipient, proposals: Sequence[Proposal], results: Sequence[Result]) -> Recipient:
+    if isinstance(recipient, _Continued):  # Hundreds of nested recipients would overflow the stack.
+        return attrs.evolve(recipient, results=[*recipient.results, *results])
+    return _Continued(recipient, proposals, results) if results else recipient
+
+
+def confirmation(meter: Meter) -> ChangeBatch:
+    """Return the batch that lets the store copy content again. Check the memory first."""
+    batch = ChangeBatch(lambda _batch, _results: None)
+    batch.proposals.append(Proposal((ConfirmMemory(meter.total_bytes),)))
+    return batch
 
 
 class ChangeBatch:
@@ -75,7 +114,8 @@ class ChangeBatch:
         start = 0
         for recipient, proposals in self._groups:
             end = start + len(proposals)
-            yield recipient, proposals, results[start:end]
+            own = results[start:end]
+            yield recipient, proposals[: len(own)], own
             start = end
 
     def applied(self, results: Sequence[Result]) -> None:
@@ -88,6 +128,29 @@ class ChangeBatch:
                 recipient.applied(proposals, results[start:end])
             except Exception as error:  # noqa: BLE001 - like `guarded`, which would cost a call for each request
                 recipient.crashed(error)
+
+    def partly_applied(self, results: Sequence[Result], memory_full: Error | None) -> list[ChangeBatch]:
+        """Complete the batch with too few results, and return a batch for each client whose proposals are postponed.
+
+        With ``memory_full``, the clients that wait for memory get that error instead.
+        """
+        self._observe(self, results)
+        batches, end = [], 0
+        for recipient, proposals in self._groups:
+            start, end = end, end + len(proposals)
+            own = results[start:end]
+            if not (rest := proposals[len(own) :]):
+                guarded(recipient, recipient.applied, proposals, own)
+                continue
+            batch = ChangeBatch(self._observe)
+            commands, content_bytes = sum(len(it.commands) for it in rest), sum(it.content_bytes for it in rest)
+            batch.add(_continued(recipient, proposals, own), rest, commands, content_bytes)
+            batch.blobs = self.blobs
+            if memory_full is not None and any(map(may_copy, rest)):
+                batch.failed(memory_full)
+            else:
+                batches.append(batch)
+        return batches
 
     def failed(self, error: Error) -> None:
         """Complete the batch without results."""

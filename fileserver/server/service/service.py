@@ -157,6 +157,8 @@ class Service:
 
     def turn(self) -> None:
         """React to changes of the store, and let connections continue that had to wait."""
+        if self.store.is_halfway:  # The backend asks for turns until the batch is complete.
+            return
         version = self.store.version
         if version != self._seen_version:
             remote_changes = version - self._seen_version - self._own_commands

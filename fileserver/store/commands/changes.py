@@ -13,7 +13,7 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from enum import Enum, auto
 from heapq import merge
 from itertools import islice
@@ -52,7 +52,7 @@ from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
 from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, Source
 from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
-from fileserver.store.meter import T, Work
+from fileserver.store.meter import Work
 from fileserver.store.queries.past import Past
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -336,13 +336,13 @@ class Changes:
             assert row is not None, "the handler has checked this"
             kept.put(row._replace(attributes=attributes))
 
-    def differences(self, prefix: Name, at: int) -> list[tuple[Name, File | None]]:
+    def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
         """Return the files with a prefix that were different at a version, as they were then."""
         self._authorize(prefix, self.rights.write)
         past = Past(self._state)
         if error := past.nonexistent(at) or past.unknown((prefix,), at):
             raise Refused(error)
-        if (files := past.differences(prefix, at, BY_PREFIX_FILES_MAX)) is None:
+        if (files := (yield from past.differences(prefix, at, BY_PREFIX_FILES_MAX))) is None:
             raise Refused(Invalid(Reason.TOO_MANY_CHANGED, (BY_PREFIX_FILES_MAX,)))
         return files
 
@@ -420,16 +420,6 @@ class Changes:
         old_layout = self._known_layout(name, old) if old and type(old.content) is tuple else None
         self.effects.append(effect := Effect(kind, self._version, name, old, new, old_layout, layout))
         return effect
-
-    def for_each(self, items: Iterable[T], action: Callable[[T], object]) -> Work[None]:
-        """Do something for many files or versions, with pauses."""
-        meter = self._state.meter
-        paused_at = meter.steps
-        for count, item in enumerate(items, 1):
-            action(item)
-            if not count % meter.slice_files or meter.steps - paused_at >= meter.slice_steps:
-                paused_at = meter.steps
-                yield
 
     def charge(self, steps: int) -> None:
         """Charge work that cluster version 3 has counted too."""

@@ -130,15 +130,15 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
     if any(map(is_too_long, targets)):
         raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
     if command.target != command.name:
-        yield from changes.for_each(targets, lambda target: changes.move(*targets[target], target))
-        yield from changes.for_each((name for name, _ in files if name not in targets), changes.delete)
+        yield from changes.meter.for_each(targets, lambda target: changes.move(*targets[target], target))
+        yield from changes.meter.for_each((name for name, _ in files if name not in targets), changes.delete)
     return len(files)
 
 
 def delete_all(command: commands.DeleteAll, changes: Changes) -> Work[int]:
     """Delete all files with a prefix."""
     files = changes.select(command.name)
-    yield from changes.for_each((name for name, _ in files), changes.delete)
+    yield from changes.meter.for_each((name for name, _ in files), changes.delete)
     return len(files)
 
 

@@ -44,7 +44,7 @@ _TRANSACTION_VERSIONS_MAX: Final = 2 * (BY_PREFIX_FILES_MAX + TRANSACTION_COMMAN
 
 def revert_all(command: RevertAll, changes: Changes) -> Work[int]:
     """Make the files with a prefix what they were at a version."""
-    files = changes.differences(command.name, command.at)
+    files = yield from changes.differences(command.name, command.at)
 
     def revert(name: Name, file: File | None) -> None:
         if file is None:
@@ -52,7 +52,7 @@ def revert_all(command: RevertAll, changes: Changes) -> Work[int]:
         else:
             changes.revert(name, file, 0)  # The expiry may be part of the damage.
 
-    yield from changes.for_each(files, lambda each: revert(*each))
+    yield from changes.meter.for_each(files, lambda each: revert(*each))
     return len(files)
 
 
@@ -150,7 +150,9 @@ def purge(command: Purge, changes: Changes) -> Work[int]:
         rows = [] if row is None else [row]
         purged = Purged(name, state.version, _versions_of(row, command.version))
     # Oldest first, so that no row takes over content. Its charge may change all the same.
-    yield from changes.for_each(rows, lambda row: _remove_for_good(state.kept.find(row.name, row.id) or row, state))
+    yield from changes.meter.for_each(
+        rows, lambda row: _remove_for_good(state.kept.find(row.name, row.id) or row, state)
+    )
     if len(rows) < PURGED_AT_ONCE:  # Otherwise the client repeats the command.
         _erase(purged, state)
     return len(rows)

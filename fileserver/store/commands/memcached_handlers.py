@@ -77,5 +77,5 @@ def flush(command: Flush, changes: Changes) -> Work[int]:
     while len(names) <= FLUSHED_AT_ONCE and (some := [*islice(files, FLUSHED_AT_ONCE)]):
         names += [name for name, file in some if file.version <= last]
         yield  # Any number of newer files may come first.
-    yield from changes.for_each(names[:FLUSHED_AT_ONCE], changes.delete)
+    yield from changes.meter.for_each(names[:FLUSHED_AT_ONCE], changes.delete)
     return last if len(names) > FLUSHED_AT_ONCE else 0

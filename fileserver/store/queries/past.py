@@ -15,6 +15,7 @@ from fileserver.model.errors import Gone, Invalid, Reason
 from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
 from fileserver.model.names import path_of, path_ranges
+from fileserver.store.meter import Work
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import CURRENT, KEPT, TOMBSTONE, Row
 
@@ -24,6 +25,7 @@ _SKIPPED_AT_ONCE: Final = 64
 _NAMES_AT_ONCE: Final = 40
 _SEARCHED_NAMES_MAX: Final = 5000
 """Bounds the search for unknown files in a gap without names. The gap's prefix stands for the other files."""
+_STEPS_PER_NAME: Final = 100
 _AFTER_SLASH: Final = b"0"
 _version_in: Final = itemgetter(File._fields.index("version"))
 
@@ -174,21 +176,27 @@ class Past:
             some = [*islice(names, _SKIPPED_AT_ONCE)]
             yield from compress(some, map(at.__ge__, map(_version_in, map(table.files.__getitem__, some))))
 
-    def differences(self, prefix: Name, at: int, names_max: int) -> list[tuple[Name, File | None]] | None:
+    def differences(self, prefix: Name, at: int, names_max: int) -> Work[list[tuple[Name, File | None]] | None]:
         """Return the files that differ from what they were at a version, as they were then; check `unknown` first.
 
         Return None if more than ``names_max`` names have had a change since.
         """
         names: dict[Name, None] = {}
-        for leaf in self._state.kept.index.leaves_with(prefix):
+        for count, leaf in enumerate(self._state.kept.index.leaves_with(prefix), 1):
+            if not count % _LEAVES_AT_ONCE:
+                yield
             names |= dict.fromkeys(leaf.names_changed_after(at))
             if len(names) > names_max:
                 return None
-        files = []
-        for name in names:
-            self._state.meter.check_budget()
+        files, meter = [], self._state.meter
+
+        def compare(name: Name) -> None:
+            meter.check_budget()
+            meter.charge(_STEPS_PER_NAME)
             if not is_same(file := self._known_file(name, at), self._state.table.get(name)):
                 files.append((name, file))
+
+        yield from meter.for_each(names, compare)
         return files
 
     def changes_up_to(self, prefixes: Iterable[Name], limit: int, *, is_date: bool) -> Iterator[Instant]:

@@ -19,6 +19,7 @@ from fileserver.model.commands import (
     CheckTags,
     Compact,
     CompleteUpload,
+    ConfirmMemory,
     Copy,
     CopyPart,
     CopyStaging,
@@ -155,7 +156,11 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (_KEEP, write(b"a", b"new"), *map(propose, (Revert(b"a", 1), CopyVersion(b"a", 4, b"b"), RevertAll(b"", 4)))),
     (_KEEP, append(b"a", b"z"), delete(b"a"), *map(propose, (MarkDeleted(b"a"), DeleteVersion(b"a", 6), Purge(b"a")))),
     (_KEEP, delete(b"a"), *map(propose, (DeleteVersion(b"a", 5), SetRule(b"a", 2, 1, 1), Purge(b"", 1, True)))),
-    (append(b"a", b"z"), delete(b"a"), *map(propose, (Purge(b"a", 1), Purge(b"a"), NoteErased(1, 1)))),
+    (
+        append(b"a", b"z"),
+        delete(b"a"),
+        *map(propose, (Purge(b"a", 1), Purge(b"a"), NoteErased(1, 1), ConfirmMemory(1))),
+    ),
     (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
     (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),
     (
@@ -247,6 +252,8 @@ def run_entries(data: bytes) -> Hashable:
     for entry in split_parts(data):
         stamp_us = entries.stamp_of(entry)
         outcome = state.apply(state.applied_index + 1, entry)
+        while state.is_halfway:
+            outcome = state.apply(state.applied_index + 1, entry)
         assert state.clock_us >= stamp_us
         outcomes.append(type(outcome).__name__)
     other = Replica(StoreMachine(Store()))

@@ -25,14 +25,19 @@ class BuggyMachine:
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
         """See Machine."""
-        results: Sequence[Result] = self._machine.apply(clock_us, session, payload)
+        return self._apply_at_once(clock_us, session, payload)
+
+    def _apply_at_once(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
+        start, results = payload.tell(), None
+        while results is None:
+            payload.seek(start)
+            results = self._machine.apply(clock_us, session, payload)
         return results
 
     def execute(self, clock_us: int, session: int, proposals: Sequence[Proposal], date_us: int) -> Sequence[Result]:
         """Apply these proposals in place of a batch."""
         payload = encode_batch(proposals, self._server.store.cluster_version, date_us=date_us)
-        results: Sequence[Result] = self._machine.apply(clock_us, session, BytesIO(payload))
-        return results
+        return self._apply_at_once(clock_us, session, BytesIO(payload))
 
     def advance(self, clock_us: int) -> None:
         """See Machine."""

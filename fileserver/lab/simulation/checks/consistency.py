@@ -147,15 +147,17 @@ class ConsistencyChecker:
             if self._results.get(index) != found:
                 raise Violation(f"entry {index}: another server came to other results")
             return
-        applied = self.replayed(index, clock_us, session, payload)
+        applied = self.replayed(index, clock_us, session, payload, len(found))
         for command, result in zip(applied, found, strict=True):
             if command.outcome != result:
                 raise Violation(f"entry {index}: {command} led to {result}")
 
-    def replayed(self, index: int, clock_us: int, session: int, payload: bytes) -> list[Applied]:
+    def replayed(
+        self, index: int, clock_us: int, session: int, payload: bytes, count: int | None = None
+    ) -> list[Applied]:
         """Compute what a batch leads to."""
         self._is_next(index, clock_us)
-        applied = self.model.apply(index, clock_us, session, payload)
+        applied = self.model.apply(index, clock_us, session, payload, count)
         self._results[index] = [command.outcome for command in applied]
         for command in applied:
             staged = command.proposal.staged

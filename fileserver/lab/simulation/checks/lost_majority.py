@@ -50,11 +50,11 @@ class _ModelMachine:
     consistency: ConsistencyChecker
     index: int = 0
 
-    def apply(self, clock_us: int, session: int, payload: Payload) -> None:
+    def apply(self, clock_us: int, session: int, payload: Payload) -> object:
         """See Machine."""
-        self.consistency.replayed(self.index, clock_us, session, payload.read())
+        return self.consistency.replayed(self.index, clock_us, session, payload.read())
 
-    def results_to_keep(self, _results: None) -> None:
+    def results_to_keep(self, _results: object) -> None:
         """See Machine."""
 
     def upgrade(self, cluster_version: int) -> None:

@@ -246,15 +246,15 @@ class FilesModel:
             self._move_date(effect.old.deadline_us)
         self._note_moment(index)
 
-    def apply(self, index: int, clock_us: int, session: int, payload: bytes) -> list[Applied]:
-        """Execute a batch, and return the outcome of each proposal."""
+    def apply(self, index: int, clock_us: int, session: int, payload: bytes, count: int | None = None) -> list[Applied]:
+        """Execute a batch, and return the outcome of each proposal. Those after ``count`` are postponed."""
         self.advance(index, clock_us)
         proposals, date_us = batch_in(payload)
         if payload:  # A withdrawn batch only advances the clock.
             self._move_date(self.clock_us, date_us)
         if self._date_us and not self.first_date_us:
             self.first_date_us, self.first_date_index = self._date_us, index
-        applied = [self._execute(index, session, self._with_upload(session, each)) for each in proposals]
+        applied = [self._execute(index, session, self._with_upload(session, each)) for each in proposals[:count]]
         if self.uploads is not self._past_uploads[-1][1]:
             self._past_uploads.append((index, self.uploads))
         self._note_moment(index)
@@ -514,7 +514,7 @@ class FilesModel:
                     self._staged_at_us[session, command.target] = self.clock_us
                 if (session, command.staging) in self.expired_stagings:
                     self.expired_stagings.add((session, command.target))
-            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.Compact, c.NoteErased)):
+            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.Compact, c.NoteErased, c.ConfirmMemory)):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 

@@ -58,7 +58,7 @@ from raftnode.network import codec
 from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox
 from raftnode.network.proposals import Proposals
-from raftnode.node.node import Node
+from raftnode.node.node import APPLY_SLICE_US, Node
 from raftnode.node.options import NodeOptions
 from raftnode.node.turns import Turns
 from raftnode.sessions.replica import Machine
@@ -136,7 +136,7 @@ class WatchedChanges(PendingChanges):
         return payload
 
     def _applied(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
-        if len(results) != len(batch.proposals):
+        if len(results) > len(batch.proposals):
             raise Violation(f"{len(batch.proposals)} proposals have {len(results)} results")
         super()._applied(batch, results)
 
@@ -185,13 +185,20 @@ class WatchedMachine:
         self.unload = self._machine.unload
         self.begin_restore = self._machine.begin_restore
 
-    def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
-        """See Machine."""
+    def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result] | None:
+        """See Machine. Some runs pause after every few files, and each server does so in other places."""
         self._server.work_us += self._server.apply_us
+        if self._server.environment.options.halfway:
+            meter = self._store.meter
+            meter.slice_files, meter.slice_steps = 1 + self._server.server_id % 3, 300
         start = payload.tell()
         batch = payload.read()
         payload.seek(start)
-        results: Sequence[Result] = self._machine.apply(clock_us, session, payload)
+        results: Sequence[Result] | None = self._machine.apply(clock_us, session, payload)
+        if results is None:
+            if self._server.rng.random() < self._server.environment.options.halfway / 4:
+                self._server.work_us += APPLY_SLICE_US  # This ends the turn.
+            return None
         server = self._server
         index = server.node.replica.applied_index + 1
         self._consistency.model.cluster_version = self._store.cluster_version

@@ -24,6 +24,7 @@ _FILE_BYTES_MAX: Final = 1 << 30
 _HISTORY_BYTES: Final = 1 << 16
 """Small, so that the history's own limit doesn't look like growth."""
 _FREE_BYTES: Final = 36 << 20
+_STEPS_PER_COST: Final = 10
 _RECEIVED_AT_ONCE: Final = 1 << 16
 
 
@@ -131,9 +132,11 @@ class Subject:
 
     def _settle(self) -> None:
         while True:
-            self._is_woken, self.store.meter.steps = False, 0
+            self._is_woken = False
             self.take_turn(self._backend.turn)
-            self.charged += self.store.meter.steps
+            if not self.store.is_halfway:
+                self.charged += self.store.meter.batch_steps // _STEPS_PER_COST
+                self.store.meter.begin_batch()
             self.take_turn(self._service.turn)
             while buffers := self._client.output.next_buffers():
                 self.is_refused |= any(b"ERR_" in bytes(each[:200]) for each in buffers)

@@ -1,0 +1,113 @@
+"""Long batches pause, costly ones end early, and neither changes what a proposal does."""
+
+from io import BytesIO
+
+import pytest
+
+from fileserver.model import commands as c
+from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.errors import Invalid, Reason
+from fileserver.model.keeping.kept import RuleState
+from fileserver.store.formats.batches import encode_batch
+from fileserver.store.tables.history.history import History
+from tests.stage1_fileserver.store.store_commands import (
+    MAX_FILE_BYTES,
+    append,
+    delete,
+    delete_all,
+    new_store,
+    propose,
+    rename_all,
+    restored,
+    run,
+    together,
+    write,
+)
+
+NAMES = [b"d/%d" % number for number in range(300)]
+TOO_MUCH = Invalid(Reason.TOO_MUCH_WORK)
+
+
+def filled(cluster_version=4):
+    store = new_store(History(30_000), cluster_version=cluster_version)
+    run(store, propose(c.SetRule(b"", int(RuleState.KEEPING), 0, 2)), propose(c.SetQuota(b"", 0, 10**6)))
+    run(store, *[write(name, content) for content in (b"old", b"new") for name in NAMES])
+    run(store, *[propose(c.BeginUpload(name, b"u")) for name in NAMES])
+    return store
+
+
+def one_slice(store, *proposals):
+    return store.apply_slice(store.clock_us, 1, BytesIO(encode_batch(proposals, store.cluster_version)))
+
+
+def sliced(store, *proposals):
+    """Return the results and the number of pauses."""
+    pauses = 0
+    while (results := one_slice(store, *proposals)) is None:
+        store.meter.charge(10**9, 10**9)  # As a background job that reads an old version does.
+        pauses += 1
+    return [*results], pauses
+
+
+@pytest.mark.parametrize("cluster_version", [3, 4])
+@pytest.mark.parametrize(
+    "batch",
+    [
+        [rename_all(b"d/", b"e/"), rename_all(b"e/", b"f/")],
+        [together(delete_all(b"d/"))],
+        [propose(c.RevertAll(b"d/", len(NAMES)))],
+        [propose(c.Purge(b"d/", is_prefix=True))],
+        [propose(c.SetQuota(b"d/", 0, 10**6))],
+        [together(*[propose(c.Patch(name=name, offset=1, content=b"x", size_max=MAX_FILE_BYTES)) for name in NAMES])],
+        [*map(write, NAMES)],
+        [*map(delete, NAMES)],
+    ],
+)
+def test_pauses_change_nothing(batch, cluster_version, monkeypatch):
+    monkeypatch.setattr("fileserver.store.queries.past._LEAVES_AT_ONCE", 2)
+    store, unpaused = filled(cluster_version), filled(cluster_version)
+    unpaused.meter.slice_files = 10**6
+    results, pauses = sliced(store, *batch)
+    assert pauses >= 4
+    assert {*map(type, results)} == {int}
+    assert results == run(unpaused, *batch)
+    assert (store.state_hash(), store.rule_set()) == (unpaused.state_hash(), unpaused.rule_set())
+
+
+def test_a_batch_is_applied_once_if_a_restore_begins_and_fails_meanwhile():
+    store, deleting = filled(), delete_all(b"d/")
+    assert one_slice(store, deleting) is None
+    store.begin_restore()
+    assert not store.is_halfway
+    assert [one_slice(store, deleting), one_slice(store, deleting)] == [[len(NAMES)], [0]]
+
+
+@pytest.mark.parametrize(("cluster_version", "executed"), [(3, 2), (4, 1)])
+def test_a_batch_ends_with_its_budget(cluster_version, executed, monkeypatch):
+    monkeypatch.setattr("fileserver.store.meter.BATCH_STEPS_MAX", 10_000)
+    results, _ = sliced(filled(cluster_version), rename_all(b"d/", b"e/"), delete_all(b"e/"))
+    assert results == [len(NAMES)] * executed
+
+
+def test_a_proposal_beyond_its_budget_changes_nothing(monkeypatch):
+    store = filled()
+    monkeypatch.setattr("fileserver.store.meter.STEPS_MAX", 10_000)
+    before = store.state_hash()
+    renamed, aborted = run(store, rename_all(b"d/", b"e/"), together(*[propose(c.Check(name, -1)) for name in NAMES]))
+    assert (renamed, aborted.error, store.state_hash()) == (TOO_MUCH, TOO_MUCH, before)
+
+
+def test_copying_waits_for_a_recent_check_of_the_memory():
+    store, adding = new_store(), append(b"a", b"x")
+    run(store, write(b"a", bytes(PIECE_BYTES - 1000)))
+    assert 500 < len(sliced(store, *[adding] * 600)[0]) < 600
+    for each in (restored(store.snapshot()), store):
+        assert len(one_slice(each, write(b"b"), delete(b"b"), propose(c.ConfirmMemory(1)), adding)) == 3
+        assert len(one_slice(each, propose(c.ConfirmMemory(each.meter.total_bytes)), adding)) == 2
+
+
+def test_many_uploads_expire_in_steps():
+    store, calls = filled(), 0
+    while not store.begin_to_advance(10**12):
+        calls += 1
+    assert (calls, store.multipart.entries) == (len(NAMES), 0)
