@@ -83,8 +83,13 @@ class Blob:
     """By number."""
     was_read: bool = attrs.field(default=False, repr=False, eq=False)
     """Whether it has been read from memory since the cache last looked."""
-    is_medium: bool = attrs.field(default=False, repr=False, eq=False)
-    """Whether the blob stands in for a loose piece, and counts like one for quotas and the history. Replicated."""
+    digest: bytes = attrs.field(default=b"", repr=False, eq=False)
+    """Only a medium blob has one, by which commands compare it with other content. It is replicated."""
+
+    @property
+    def is_medium(self) -> bool:
+        """Whether the blob stands in for a loose piece, and counts like one for quotas and the history."""
+        return bool(self.digest)
 
     @property
     def is_in_memory(self) -> bool:

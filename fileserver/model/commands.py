@@ -669,6 +669,28 @@ class Compact:
     content: Content
 
 
+@command(67, "seal", since=4, needs_memory=False)
+class Seal:
+    """Move the content of a current or kept version into blobs (:mod:`fileserver.store.commands.sealing`)."""
+
+    name: Name
+    version: int
+    twin: Name = b""
+    twin_version: int = 0
+    """A version of `twin` that has the same content, and may have a blob already."""
+
+
+@command(68, "unseal", since=4)
+class Unseal:
+    """Replace extents of medium blobs by their bytes, in a kept version or with `ANY_VERSION` in the current file."""
+
+    name: Name
+    version: int
+    ranges: bytes
+    """Describes the extents from which the content was read."""
+    content: Content
+
+
 @command(20, "upload")
 class StagePiece:
     """Add the next piece to a staging. Staging numbers belong to the proposing server's session."""
@@ -786,6 +808,8 @@ Command: TypeAlias = (
     | ConfirmMemory
     | RemoveDue
     | Compact
+    | Seal
+    | Unseal
     | StagePiece
     | StageBlob
     | SealStaging

@@ -15,6 +15,7 @@ Invariants
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import Final, TypeAlias
@@ -23,6 +24,10 @@ from fileserver.model.blobs import BLOCK_BYTES, ZEROS, Extent
 
 PIECE_BYTES: Final = BLOCK_BYTES
 """The maximum length of a loose piece. Longer content is *large*."""
+FEW_PIECES: Final = 64
+"""Going through this many pieces takes a few microseconds."""
+NUMBER: Final = re.compile(rb"([+-]?[0-9]{1,20}) *")
+"""Content that ``incr`` accepts. memcached may have padded the number with spaces."""
 _EXTENT_MEMORY_BYTES: Final = 64
 """What an extent takes with its place in a rope."""
 
@@ -48,6 +53,15 @@ def is_loose(content: Content) -> bool:
     return isinstance(content, bytes) or Extent not in map(type, content)
 
 
+def is_small(content: Content) -> bool:
+    """Return whether content would be one loose piece if no medium blobs had been made of it."""
+    if type(content) is bytes:
+        return True
+    if len(content) > FEW_PIECES or size_of(content) > PIECE_BYTES:
+        return False
+    return all(extent.blob.is_medium for extent in extents_of(content))
+
+
 def extents_of(content: Content) -> Iterator[Extent]:
     """Yield the pieces that are extents, except for holes."""
     return (piece for piece in pieces_of(content) if isinstance(piece, Extent) and piece.blob is not ZEROS)
@@ -63,7 +77,7 @@ def partial_extents(pieces: Iterable[Piece]) -> list[Extent]:
     return [
         it
         for it in pieces
-        if type(it) is Extent and it.end - it.start < it.blob.id.size and it.blob is not ZEROS and not it.blob.is_medium
+        if type(it) is Extent and it.end - it.start < it.blob.id.size and it.blob is not ZEROS and not it.blob.digest
     ]
 
 

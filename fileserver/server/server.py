@@ -48,6 +48,7 @@ from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.free_memory import usable_bytes
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
+from fileserver.server.resources.sealing import sealing_job_for
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
@@ -191,6 +192,7 @@ async def serve(
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
                 pruner_for(service, node, runtime, backend.date).run,
                 Compactor(service, runtime.signal, runtime.sleep, lambda: node.raft.is_leader).run,
+                *sealing_job_for(store, node, blobs, runtime, _blob_options(config).memory_bytes).tasks(),
                 gateway.run,
                 encryption.follow_files,
             ):

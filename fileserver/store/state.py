@@ -74,6 +74,11 @@ class State:
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 
+    @property
+    def sealable_bytes(self) -> int:
+        """How much loose content of files and kept versions the leader could move into blobs."""
+        return self.table.sealable.size_bytes + self.kept.sealable.size_bytes
+
     def is_purged(self, name: Name, version: int) -> bool:
         """Return whether a version must not be read from the history, even if its content is still there."""
         if self.purges.pending and self.purges.covers(name, version):

@@ -52,6 +52,7 @@ from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
 from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, Source
 from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
+from fileserver.store.content.medium import is_equal, number_bytes, sealable_bytes, sealed
 from fileserver.store.meter import Work
 from fileserver.store.queries.past import Past
 from fileserver.store.refused import Refused
@@ -59,6 +60,8 @@ from fileserver.store.state import State
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
 from fileserver.store.tables.multipart_table import UploadChange
 
+LOOSE_PARTS_BYTES_MAX: Final = 8 << 20
+"""Once all uploads have this much, small parts are sealed at once. Unlike files, parts are hardly ever overwritten."""
 PATCHED_PIECES_MAX: Final = 30_000
 """With this many pieces more than its size explains, a file takes no patches until it has been compacted."""
 LOOSE_ZEROS_MAX: Final = 1024
@@ -215,7 +218,7 @@ class Changes:
         old = self.open(target)
         if old is not None and old.size == file.size:
             self.spend(0 if target == name else len(pieces_of(file.content)))
-            if old.content == file.content:  # The target keeps its content, which may also be its own.
+            if is_equal(old.content, file.content):  # The target keeps its content, which may also be its own.
                 return self._link(target, old, target, copy._replace(content=old.content), is_moved=True)
         return self._link(name, file, target, copy, is_moved=False)
 
@@ -465,6 +468,9 @@ class Changes:
     ) -> MultipartUpload:
         """Add or replace a part of an open upload, and return the new upload."""
         content = self._state.sealer.seal(content)
+        is_crowded = self._state.multipart.content_bytes > LOOSE_PARTS_BYTES_MAX
+        if is_crowded and self._state.cluster_version >= VERSION_4 and sealable_bytes(content):
+            content = sealed(content, number_bytes(content), self._state.sealer.seal_medium)
         part = UploadedPart(upload.revision + 1, size_of(content), self._state.date_us, attributes, content)
         new = upload.with_part(number, part)._replace(deadline_us=self.deadline_us(ABANDONED_SECONDS))
         self.upload_change = upload, new

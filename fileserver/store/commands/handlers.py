@@ -14,6 +14,7 @@ from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.compaction import compact
 from fileserver.store.commands.file_handlers import parameters, require_version, require_version_or_absence
 from fileserver.store.commands.lock_handlers import check_lease, resume_lease, set_lease, set_locks
+from fileserver.store.commands.sealing import seal, unseal
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 
@@ -125,6 +126,10 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             admin_handlers.report_digest(command, changes.state_as(Role.ANYONE).checkpoint)
         case commands.Compact():
             compact(command, changes.state_as(Role.OPERATOR))
+        case commands.Seal():
+            seal(command, changes.state_as(Role.OPERATOR))
+        case commands.Unseal():
+            unseal(command, changes.state_as(Role.OPERATOR))
         case commands.ForgetContent():
             state = changes.state_as(Role.ANYONE)
             state.history.trim(state.clock_us, min(command.last_version, state.version))

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from itertools import islice
 from typing import Final
 
 from fileserver.model.commands import EXPIRE_NOW, FLUSHED_AT_ONCE, Extend, Fetch, Flush, Increment, Prepend
-from fileserver.model.contents import Content, join_contents
+from fileserver.model.contents import NUMBER, Content, join_contents
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import FLAGS_MAX, Attributes, File, Name, flags_of, with_flags
 from fileserver.store.commands.changes import Changes, Role
@@ -16,7 +15,6 @@ from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 
 _NUMBERS: Final = 1 << 64
-_match_number: Final = re.compile(rb"([+-]?[0-9]{1,20}) *").fullmatch
 
 
 def _new_flags(file: File, keep: int, add: int) -> Attributes:
@@ -52,8 +50,8 @@ def increment(command: Increment, changes: Changes) -> File:
 
 
 def _number(content: Content) -> int | None:
-    """Return the number that some content consists of, or None. memcached may have padded it with spaces."""
-    match = _match_number(content) if isinstance(content, bytes) else None
+    """Return the number that some content consists of, or None."""
+    match = NUMBER.fullmatch(content) if isinstance(content, bytes) else None
     return None if match is None else int(match[1])
 
 

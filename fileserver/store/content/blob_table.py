@@ -18,6 +18,7 @@ import attrs
 from fileserver.model.blob_checksums import checksum_of
 from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks
 from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
+from fileserver.store.content.medium import digest_of
 
 ENCLOSED_BYTES_MAX: Final = 4096
 """Loose bytes between two extents never grow, so they are sealed unless a file of their own would be mostly empty."""
@@ -126,6 +127,12 @@ class Sealer:
             blob.blocks = dict(enumerate(blocks))
             self.table.on_sealed(blob)
             yield blob.whole()
+
+    def seal_medium(self, piece: bytes, digest: bytes = b"") -> Extent:
+        """Create a medium blob of one loose piece, and return it."""
+        (extent,) = self.seal_all([piece])
+        extent.blob.digest = digest or digest_of(piece)
+        return extent
 
     def promise(self, size: int, checksum: int) -> Extent:
         """Create a blob whose bytes arrive in another way, and return it."""

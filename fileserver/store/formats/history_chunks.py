@@ -14,6 +14,8 @@ Theory of operation
                           start, end, deadline, clock and client. Earlier releases also wrote slots as ``CHANGES``
     ``REPLACED``          for consecutive changes of one slot: the first change, and a column for each field of
                           `Replaced`. Dates and attributes are left out if there are none
+    ``SMALL_ROPES``       the pieces of each content that is `IN_PLAIN` in the next ``WRITES`` or ``REPLACED``; since
+                          cluster version 4
     ====================  ============================================================================================
 
     Content isn't repeated. A slot has `SHARED` instead of content that a file still has, and ``REPLACED`` has null
@@ -22,6 +24,7 @@ Theory of operation
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, groupby, islice, pairwise
@@ -29,22 +32,24 @@ from typing import Any, Final, NamedTuple
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, Rope, content_of, is_small, pieces_of, size_of
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.released import history as released
-from fileserver.store.formats.shared_content import PieceReader, PieceWriter
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_small
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
     CURRENT_LINEAGES,
     HISTORY,
     IN_LINEAGES,
     IN_PIECES,
+    IN_PLAIN,
     LINEAGE,
     PURGED,
     REPLACED,
     SHARED,
+    SMALL_ROPES,
     SPANS,
     WRITES,
     BadSnapshot,
@@ -110,22 +115,39 @@ def _lineage_chunks(lineages: LineageTable, writer: PieceWriter) -> Iterator[byt
                 yield cbor2.dumps((LINEAGE, number, ended.start, ended.end, ended.last_version, *edited))
 
 
+def _rope_bytes(rope: Rope) -> int:
+    """Return the most that a rope takes in a chunk."""
+    return sum([_CHANGE_BYTES + (len(piece) if type(piece) is bytes else 0) for piece in rope])
+
+
+def _after_ropes(ropes: list[Rope], chunk: bytes) -> Iterator[bytes]:
+    """Yield a chunk after its ropes, and empty the list of these."""
+    if ropes:
+        yield cbor2.dumps((SMALL_ROPES, *map(encode_small, ropes)))
+        ropes.clear()
+    yield chunk
+
+
 def _slot_chunks(history: History, current_versions: Container[int]) -> Iterator[bytes]:
     slots: list[Sequence[Any]] = []
+    ropes: list[Rope] = []
     chunk_bytes = 0
     for versions, slot in zip(history.versions_by_slot(), history.slots(), strict=True):
-        fields, size_bytes = _encode_slot(versions, slot, current_versions)
+        fields, size_bytes, own_ropes = _encode_slot(versions, slot, current_versions)
         if slots and chunk_bytes + size_bytes > PIECE_BYTES:
-            yield cbor2.dumps((WRITES, *slots))
+            yield from _after_ropes(ropes, cbor2.dumps((WRITES, *slots)))
             slots, chunk_bytes = [], 0
         slots.append(fields)
+        ropes += own_ropes
         chunk_bytes += size_bytes
     if slots:
-        yield cbor2.dumps((WRITES, *slots))
+        yield from _after_ropes(ropes, cbor2.dumps((WRITES, *slots)))
 
 
-def _encode_slot(versions: range, slot: Slot, current_versions: Container[int]) -> tuple[Sequence[Any], int]:
-    """Return a slot as it goes into a chunk, and its size."""
+def _encode_slot(
+    versions: range, slot: Slot, current_versions: Container[int]
+) -> tuple[Sequence[Any], int, list[Rope]]:
+    """Return a slot as it goes into a chunk, its size, and its ropes."""
     if isinstance(slot, WriteRun):
         names, contents, sizes, clock_us, deadlines, clients = slot
         optional = (deadlines, clients) if deadlines or clients else ()
@@ -133,32 +155,45 @@ def _encode_slot(versions: range, slot: Slot, current_versions: Container[int]) 
             SHARED if version in current_versions else each for version, each in enumerate(contents, versions.start)
         ]
         size_bytes = sum(sizes) + sum(map(len, names + clients)) + _CHANGE_BYTES * len(names)
-        return (names, shared, sizes, clock_us, *optional), size_bytes
+        ropes = []
+        if shared and tuple in map(type, shared):
+            ropes = [each for each in shared if type(each) is tuple]
+            shared = [IN_PLAIN if type(each) is tuple else each for each in shared]
+        return (names, shared, sizes, clock_us, *optional), size_bytes, ropes
     is_shared = slot.content is not None and versions.start in current_versions
     content = SHARED if is_shared else slot.lineage or slot.content
     size_bytes = len(slot.name) + _CHANGE_BYTES + (len(content) if isinstance(content, bytes) else 0)
+    ropes = []
+    if type(content) is tuple:
+        ropes, size_bytes, content = [content], size_bytes + _rope_bytes(content), IN_PLAIN
     fields = slot.kind, slot.name, content, slot.start, slot.end, slot.deadline_us, slot.clock_us, slot.client
-    return fields, size_bytes
+    return fields, size_bytes, ropes
 
 
 def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
     by_first: dict[int, list[tuple[int, Any, int, bytes]]] = {}
+    ropes: list[Rope] = []
     chunk_bytes, replaced = 0, islice(history.replaced, history.first_with_content - history.first_version, None)
     for changes in history.versions_by_slot():
         first = changes.start
         for change in changes if first >= history.first_with_content else ():
             version, content, modified_us, packed = next(replaced)
             is_shared = bool(content) and history.content(version) == content
-            size_bytes = _CHANGE_BYTES + len(packed) + (0 if is_shared else len(content or b""))
+            own_bytes = 0 if is_shared else _rope_bytes(content) if type(content) is tuple else len(content or b"")
+            size_bytes = _CHANGE_BYTES + len(packed) + own_bytes
             if chunk_bytes and chunk_bytes + size_bytes > PIECE_BYTES:
-                yield _replaced_chunk(by_first)  # It may be empty, so that a long search doesn't block the server.
+                # The chunk may be empty, so that a long search doesn't block the server.
+                yield from _after_ropes(ropes, _replaced_chunk(by_first))
                 by_first, chunk_bytes, first = {}, 0, change
             chunk_bytes += size_bytes
             if version or content is not None:
                 field = _NO_CONTENT if content is None else None if is_shared else writer.encode([content])[0]
+                if type(field) is tuple:
+                    ropes.append(field)
+                    field = IN_PLAIN
                 by_first.setdefault(first, []).append((version, field, modified_us, packed))
     if by_first:
-        yield _replaced_chunk(by_first)
+        yield from _after_ropes(ropes, _replaced_chunk(by_first))
 
 
 def _replaced_chunk(by_first: dict[int, list[tuple[int, Any, int, bytes]]]) -> bytes:
@@ -179,6 +214,7 @@ class HistoryRestore:
         self._history, self._table, self._reader = state.history, state.table, reader
         self._head = head = _Head(*fields)
         self._lineages = self._replaced_bytes = self._in_lineages = self._last_change = 0
+        self._ropes: deque[Rope] = deque()
         if not 0 < head.first_version <= head.first_with_content <= head.next_version:
             raise BadSnapshot("the versions of the history are out of order")
         self._history.begin_loading(head.first_version, head.first_with_content)
@@ -199,7 +235,7 @@ class HistoryRestore:
         spans = len(history.transactions.bounds) // 2
         found = history.next_version, self._lineages, spans, self._replaced_bytes, self._in_lineages
         announced = head.next_version, head.lineages, head.transactions or 0, head.replaced_bytes, head.in_lineages
-        if found != announced and not self._is_stale:
+        if (found != announced or self._ropes) and not self._is_stale:
             raise BadSnapshot("the history is incomplete")
         if head.transactions is None:  # Release 0.2.0 recorded none. One span may join some, but splits none.
             history.transactions.add(head.first_version, head.next_version - 1)
@@ -238,6 +274,9 @@ class HistoryRestore:
         lineages.add(lineage, number)
         self._lineages += 1
 
+    def _read_small_ropes(self, fields: Sequence[Any]) -> None:
+        self._ropes += map(self._reader.small_rope, fields)
+
     def _read_slots(self, fields: Sequence[Any]) -> None:
         for slot in fields:
             is_run = isinstance(slot[0], list)
@@ -250,11 +289,13 @@ class HistoryRestore:
         if {*map(type, names), *map(type, clients)} != {bytes} or len(lengths) > 1:
             raise BadSnapshot("the columns of a run of writes are damaged")
         if contents is not None:
+            if self._ropes:
+                contents = [self._ropes.popleft() if each == IN_PLAIN else each for each in contents]
             whole = [self._file(name).content if it == SHARED else it for name, it in zip(names, contents, strict=True)]
             for content, size in zip(whole, sizes, strict=True):
                 _check_content(content, size)
-            # Release 0.4.0 let a run share the content of a compacted file, but a run can't hold blobs.
-            contents = tuple([None if type(each) is tuple else each for each in whole])
+            # Release 0.4.0 let a run share the content of a compacted file, but a run holds only small content.
+            contents = tuple([None if type(each) is tuple and not is_small(each) else each for each in whole])
         return WriteRun(tuple(names), contents, tuple(sizes), clock_us, tuple(deadlines), tuple(clients))
 
     def _decode_change(self, fields: Sequence[Any]) -> OneChange:
@@ -266,8 +307,10 @@ class HistoryRestore:
         content: Content | None = None if lineage else field
         if field in (SHARED, IN_PIECES):
             content = self._file(name).content if field == SHARED else self._take_pieces()
+        elif field == IN_PLAIN:
+            content = self._ropes.popleft()
         _check_content(content, end - start)
-        if isinstance(content, tuple):
+        if isinstance(content, tuple) and not is_small(content):
             lineage = released.adopt_written(self._history, name, content, end, is_shared=field == SHARED)
             content = None
         return OneChange(name, int(EventKind(kind)), clock_us, client, deadline_us, start, end, content, lineage)
@@ -287,13 +330,13 @@ class HistoryRestore:
                 self._replaced_bytes += len(packed)
                 self._last_change = change
 
-    def _replaced_content(self, change: int, version: int, field: Any) -> bytes:
-        history = self._history
+    def _replaced_content(self, change: int, version: int, field: Any) -> Content:
+        history, field = self._history, self._ropes.popleft() if field == IN_PLAIN else field
         content = history.content(version) if field is None else self._take_pieces() if field == IN_PIECES else field
         if not isinstance(content, bytes | tuple):
             raise BadSnapshot("replaced content is damaged")
         self._replaced_bytes += size_of(content)
-        if isinstance(content, bytes):
+        if isinstance(content, bytes) or is_small(content):
             return content
         released.adopt_replaced(history, change, version, content)
         return b""
@@ -315,6 +358,7 @@ class HistoryRestore:
         IN_LINEAGES: _read_in_lineages,
         LINEAGE: _read_lineage,
         CURRENT_LINEAGES: _read_current_lineages,
+        SMALL_ROPES: _read_small_ropes,
         CHANGES: _read_slots,
         WRITES: _read_slots,
         REPLACED: _read_replaced,

@@ -7,7 +7,8 @@ earlier one, as patched copies and the versions of a patched file do.
 
 An extent is an array of its blob's number, size and checksum. Its start and end follow unless it is the whole blob.
 A hole is its length, negated. Most large files, such as photos, are *plain*: they consist of a few whole blobs. These
-are in columns, because a chunk for each would take most of the time.
+are in columns, because a chunk for each would take most of the time. A medium blob adds its digest to the array, or
+to a further column.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from operator import ne
 from typing import Any, Final, NamedTuple
 
 from fileserver.model.blobs import LONGEST_HOLE, ZEROS, Blob, BlobId, Extent, is_blob
-from fileserver.model.contents import PIECE_BYTES, Piece, Rope
+from fileserver.model.contents import PIECE_BYTES, Piece, Rope, is_loose, is_small
 from fileserver.model.files import Attributes
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
@@ -123,17 +124,24 @@ class PieceWriter:
         return number if number < count else piece
 
 
-def encode_plain(ropes: Sequence[Sequence[Extent]]) -> tuple[bytes | int, ...]:
+def encode_plain(ropes: Sequence[Sequence[Extent]]) -> tuple[Any, ...]:
     """Return the number of blobs in each rope, and columns with the numbers, sizes and checksums of all blobs."""
     ids = [extent.blob.id for extent in chain.from_iterable(ropes)]
-    return bytes(map(len, ropes)), *map(pack_numbers, zip(*ids, strict=True))
+    digests = [extent.blob.digest for extent in chain.from_iterable(ropes)]
+    return bytes(map(len, ropes)), *map(pack_numbers, zip(*ids, strict=True)), *([digests] if any(digests) else [])
 
 
-def _fields_of(extent: Extent) -> tuple[int, ...] | int:
+def encode_small(rope: Rope) -> list[Any]:
+    """Return the pieces of a rope as CBOR can hold them, without sharing any."""
+    return [_fields_of(piece) if isinstance(piece, Extent) else piece for piece in rope]
+
+
+def _fields_of(extent: Extent) -> tuple[int | bytes, ...] | int:
     if extent.blob is ZEROS:
         return -len(extent)
     blob_id = extent.blob.id
-    return (*blob_id,) if len(extent) == blob_id.size else (*blob_id, extent.start, extent.end)
+    fields = (*blob_id,) if len(extent) == blob_id.size else (*blob_id, extent.start, extent.end)
+    return (*fields, extent.blob.digest) if extent.blob.digest else fields
 
 
 class PieceReader:
@@ -205,7 +213,7 @@ class PieceReader:
 
     def add_plain(self, lengths: Any, *columns: Any) -> None:
         """Add the ropes for what `encode_plain` returned."""
-        numbers, sizes, checksums = (unpack_numbers(column, sum(lengths)) for column in columns)
+        numbers, sizes, checksums = (unpack_numbers(column, sum(lengths)) for column in columns[:3])
         if (
             min(chain(lengths, numbers, sizes)) <= 0
             or max(numbers) >= self._sealer.next_number
@@ -215,8 +223,22 @@ class PieceReader:
         ids = [*map(_as_blob_id, zip(numbers, sizes, checksums, strict=True))]
         blobs = [*map(self._sealer.table.open, ids)]
         self.blobs.update(zip(ids, blobs, strict=True))
+        for digests in columns[3:]:
+            if {*map(type, digests)} != {bytes}:
+                raise ValueError("the digest of a blob is not a byte string")
+            for blob, digest in zip(blobs, digests, strict=True):
+                blob.digest = digest
         extents = map(Extent, blobs, repeat(0), sizes)
         self._plain_ropes += map(tuple, map(islice, repeat(extents), lengths))
+
+    def small_rope(self, fields: Iterable[Any]) -> Rope:
+        """Return the rope for what `encode_small` returned."""
+        reader = PieceReader(self._sealer)  # The pieces have no numbers.
+        reader.extend_rope(fields)
+        self.blobs.update(reader.blobs)
+        if is_loose(rope := reader.take_rope()) or not is_small(rope):
+            raise ValueError("sealed content of the history is invalid")
+        return rope
 
     def take_plain(self) -> list[Rope]:
         """Return the ropes that were added since the last call."""
@@ -224,6 +246,7 @@ class PieceReader:
         return ropes
 
     def _extent(self, fields: list[Any]) -> Extent:
+        digest = fields.pop() if type(fields[-1]) is bytes else b""
         number, size, checksum, *bounds = fields
         start, end = bounds or (0, size)
         if (
@@ -234,7 +257,7 @@ class PieceReader:
         ):
             raise ValueError(f"an extent is invalid: {fields!r:.80}")
         blob = self._sealer.table.open(BlobId(number, size, checksum))
-        self.blobs[blob.id] = blob
+        self.blobs[blob.id], blob.digest = blob, digest
         if len(self._rope) < _SHARED_EXTENTS_MIN:
             return Extent(blob, start, end)
         # Copies that were appended to are different ropes with the same extents.

@@ -94,13 +94,14 @@ PURGED: Final = 28
 LEASES: Final = 40
 CLAIMS: Final = 41
 METER: Final = 62
+SMALL_ROPES: Final = 67
 ERASED: Final = 71
 TO_REWRITE: Final = 72
 STRETCH: Final = 64
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2
-"""Replaces content that is in the ``PLAIN`` before the chunk."""
+"""Replaces content that is in the ``PLAIN`` or ``SMALL_ROPES`` before the chunk."""
 
 SHARED: Final = 0
 """Replaces the content of a change that is also that of a file."""

@@ -12,7 +12,16 @@ from typing import Any, Final
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.store.content.blob_table import BlobTable, Sealer
 from fileserver.store.formats.shared_content import PieceReader
-from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, PLAIN, RESERVED, STAGING, BadSnapshot, decode_chunk
+from fileserver.store.formats.snapshot_chunks import (
+    BLOBS,
+    PIECES,
+    PLAIN,
+    RESERVED,
+    SMALL_ROPES,
+    STAGING,
+    BadSnapshot,
+    decode_chunk,
+)
 
 
 class SnapshotSurvey:
@@ -48,6 +57,9 @@ class SnapshotSurvey:
         elif kind == PIECES:
             reader.extend_rope(field for field in fields if type(field) is list)
             self._in_rope.update(reader.blobs)
+        elif kind == SMALL_ROPES:
+            for rope in fields:
+                reader.small_rope(rope)
         elif kind == STAGING:
             self._in_staging = self._in_rope.copy()
         elif kind == RESERVED:

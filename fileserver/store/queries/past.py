@@ -15,6 +15,7 @@ from fileserver.model.errors import Gone, Invalid, Reason
 from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown
 from fileserver.model.names import path_of, path_ranges
+from fileserver.store.content.medium import is_equal
 from fileserver.store.meter import Work
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import CURRENT, KEPT, TOMBSTONE, Row
@@ -229,4 +230,4 @@ def is_same(left: File | None, right: File | None) -> bool:
     """Return whether two files have the same content and attributes, as far as that shows without reading blobs."""
     if left is None or right is None:
         return left is right
-    return left.attributes == right.attributes and left.size == right.size and left.content == right.content
+    return left.attributes == right.attributes and left.size == right.size and is_equal(left.content, right.content)

@@ -17,6 +17,7 @@ from fileserver.model.files import Name
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, stem_of
 from fileserver.model.quotas import Growth
+from fileserver.store.content.medium import hidden_bytes
 from fileserver.store.tables.quota_table import QuotaTable
 
 UploadChange: TypeAlias = tuple[MultipartUpload | None, MultipartUpload | None]
@@ -40,10 +41,16 @@ def unused_growth_of(change: UploadChange, quotas: QuotaTable) -> list[tuple[Nam
         if not any(type(piece) is Extent and len(piece) < piece.blob.id.size for piece in pieces):
             return []
     return [
-        (upload.name, sign * unused_bytes(chain.from_iterable(pieces_of(it.content) for it in upload.parts.values())))
+        (upload.name, sign * _unused_in(upload))
         for upload, sign in zip(change, (-1, 1), strict=True)
         if upload and quotas.counts_unused and quotas.applying_to(upload.name)
     ]
+
+
+def _unused_in(upload: MultipartUpload) -> int:
+    """Count medium blobs too, because the leader unseals no parts."""
+    pieces = tuple(chain.from_iterable(pieces_of(part.content) for part in upload.parts.values()))
+    return unused_bytes(pieces) + hidden_bytes(pieces)
 
 
 def _key(upload: MultipartUpload) -> tuple[bytes, Name, bytes]:

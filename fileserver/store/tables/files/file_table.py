@@ -38,6 +38,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import LONG_ROPE_PIECES, Layout
+from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.meter import Work
 from fileserver.store.tables.files.path_index import PathIndex
 from fileserver.store.tables.files.sorted_names import SortedNames
@@ -120,6 +121,9 @@ class FileTable:
     """The part of ``content_bytes`` that is in large files."""
     rope_bytes: int = attrs.field(default=0, init=False)
     """The memory that large files take beside their blobs, above all for what was last appended."""
+    _small_rope_bytes: int = attrs.field(default=0, init=False)
+    """The part of ``content_bytes`` that is in ropes, but not in large files."""
+    sealable: SealableIndex[Name] = attrs.field(factory=SealableIndex, init=False)
     unused: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
     layouts: dict[Name, Layout] = attrs.field(factory=dict, init=False)
@@ -170,9 +174,14 @@ class FileTable:
         return int(self.names.bisect_right(prefix + _LAST_SUFFIX) - self.names.bisect_left(prefix))
 
     @property
+    def small_bytes(self) -> int:
+        """The part of ``content_bytes`` that isn't in large files."""
+        return self.content_bytes - self.large_bytes
+
+    @property
     def resident_bytes(self) -> int:
         """How much content stays in memory even if all blobs are evicted."""
-        return self.content_bytes - self.large_bytes + self.rope_bytes
+        return self.content_bytes - self.large_bytes - self._small_rope_bytes + self.rope_bytes
 
     def has_versions(self, names: Sequence[Name], versions: Sequence[int]) -> bool:
         """Return whether these are different files, and each has its version; 0 means that it doesn't exist."""
@@ -209,6 +218,11 @@ class FileTable:
             self.rope_bytes += _memory_if_rope(content) - _memory_if_rope(old_content)
             if name in self.layouts and type(content) is bytes:
                 self.set_layout(name, None)
+            self._small_rope_bytes += size if type(content) is tuple and size <= PIECE_BYTES else 0
+            self._small_rope_bytes -= old_size if type(old_content) is tuple and old_size <= PIECE_BYTES else 0
+            self.sealable.note(name, content)
+        elif size != old_size and (size > LOOSE_BYTES_MAX or old_size > LOOSE_BYTES_MAX):
+            self.sealable.note(name, content)
         self.digest += version - old_version
         if attributes == old_attributes:
             attributes = old_attributes
@@ -291,6 +305,8 @@ class FileTable:
                 files[name] = (version, 0, size, content, (), modified_us, ())
                 if size != old_size:
                     self.content_bytes += size - old_size
+                    if size > LOOSE_BYTES_MAX or old_size > LOOSE_BYTES_MAX:
+                        self.sealable.note(name, content)
                     if self.quotas.by_prefix:
                         self.quotas.add(name, size - old_size, 0)
             else:
@@ -308,6 +324,7 @@ class FileTable:
         self.files[name] = (*file._replace(content=sealed),)
         self.rope_bytes += _memory_if_rope(sealed) - _memory_if_rope(file.content)
         self.set_layout(name, Layout.of(sealed))
+        self.sealable.note(name, sealed)
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
@@ -391,6 +408,11 @@ class FileTable:
         if tuple in map(type, contents):
             self.large_bytes += sum(size for size in sizes if size > PIECE_BYTES)
             self.rope_bytes += sum(memory_of(content) for content in contents if type(content) is tuple)
+        if max(sizes) > LOOSE_BYTES_MAX or tuple in map(type, contents):
+            for name, size, content in zip(names, sizes, contents, strict=True):
+                self._small_rope_bytes += size if type(content) is tuple and size <= PIECE_BYTES else 0
+                if type(content) is bytes and size > LOOSE_BYTES_MAX:  # Plain ropes have nothing to seal.
+                    self.sealable.note(name, content)
         self.digest += fingerprint(sum(versions), sum(deadlines))
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)
@@ -425,6 +447,7 @@ class FileTable:
 
     def load_layout(self, name: Name, content: Content) -> None:
         """Note the layout of a file from a snapshot."""
+        self.sealable.note(name, content)
         self.set_layout(name, self._loaded_layouts.get(id(content)) or Layout.of(content))
         if name in self.layouts:
             self._loaded_layouts[id(content)] = self.layouts[name]

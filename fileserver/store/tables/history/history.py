@@ -4,7 +4,8 @@ Theory of operation
     Every version is one change, so the history has no gaps, and a version tells a change's place in it. The changes
     are in `slots`, and what they have replaced is in `replaced`.
 
-    The history shares content with the files. Small content that a change has written is one ``bytes`` object in both.
+    The history shares content with the files. Small content that a change has written is one object in both, also after
+    sealing.
     Appends, copies, renames and large content are in `lineages`.
 
     There are two budgets, each of `limit_bytes`, so that large content never displaces small content:
@@ -38,7 +39,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.contents import PIECE_BYTES, Content, pieces_of, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, is_small, pieces_of, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import Attributes, File, Name
 from fileserver.store.tables.history.lineages import PIECE_BYTES_MIN, Lineage, LineageTable
@@ -119,7 +120,7 @@ class History:
         if not (lineage or self._fits(old.size)):
             return
         content, size = old.content, old.size
-        if lineage or isinstance(content, tuple):
+        if lineage or not (type(content) is bytes or is_small(content)):
             lineage = lineage or self.lineages.of_file(name, content, size, self.next_version)
             self.lineages.refer_to(lineage, self.next_version)
             self.replaced.in_lineages[self.next_version] = lineage, size
@@ -147,7 +148,9 @@ class History:
                 self.add_writes(
                     run, old_versions[half], old_sizes[half], old_contents[half], old_dates[half], old_attributes[half]
                 )
-        elif charged_bytes + old_bytes > self.limit_bytes or tuple in map(type, old_contents):
+        elif charged_bytes + old_bytes > self.limit_bytes or (
+            tuple in map(type, old_contents) and not all(map(is_small, old_contents))
+        ):
             for at, name in enumerate(names):  # Some content may not fit, or needs a lineage.
                 if old_versions[at]:
                     old = File(old_versions[at], 0, old_sizes[at], old_contents[at], old_attributes[at], old_dates[at])
@@ -161,13 +164,13 @@ class History:
             self._slots.append(run)
             self._starts.append(version)
             self._slots_bytes += charged_bytes
-            self.replaced.add(old_versions, old_contents, old_bytes, old_dates, old_attributes)  # type: ignore[arg-type]
+            self.replaced.add(old_versions, old_contents, old_bytes, old_dates, old_attributes)
             self.next_version += count
 
     def add_write(self, name: Name, file: File, clock_us: int, client: bytes) -> None:
         """Add a change that has given a file new content."""
         content = file.content if self._fits(file.size) else None
-        if type(content) is tuple:
+        if type(content) is tuple and not is_small(content):
             self.add_link(name, file, clock_us, client)
             return
         self._end_lineage(name)
@@ -206,6 +209,8 @@ class History:
     def add_edit(self, name: Name, old: File, new: File, own_bytes: int, clock_us: int, client: bytes) -> None:
         """Add a change that has left some of a file's content. Only the old version holds ``own_bytes``."""
         own_bytes += PIECE_BYTES_MIN * len(pieces_of(old.content))
+        if is_small(old.content):  # Unsealing copies what a patch would have copied.
+            own_bytes = old.size + PIECE_BYTES_MIN
         if own_bytes > self.limit_bytes // EDITED_SHARE:
             self.add_replaced(name, old)
             self.add_write(name, new, clock_us, client)
@@ -224,6 +229,24 @@ class History:
             if (earlier := lineages.predecessors.get(number)) is not None:
                 lineage = lineages.by_number[earlier]
                 lineages.replace(earlier, lineage._replace(own_bytes=lineage.own_bytes + freed_bytes))
+
+    def share_version(self, file: File, content: Content, until: int = 0) -> None:
+        """Share a version's small content again after sealing. ``until`` is the transaction that has replaced it."""
+        if not (is_small(file.content) and is_small(content)):
+            return
+        for version in dict.fromkeys((file.identity, file.version)):  # A renamed file was written under another name.
+            if not self.first_with_content <= version < self.next_version:
+                continue
+            slot, at = self._slot_of(version)
+            if isinstance(slot, OneChange) and slot.lineage:
+                lineage = self.lineages.by_number.get(slot.lineage)
+                if lineage is not None and lineage.name is None and lineage.content == file.content:
+                    self.lineages.replace(slot.lineage, lineage._replace(content=content))
+            elif slot.file_content(at, self.lineages) == file.content:
+                self._slots[self._place_of(version)] = slot.with_content(at, content)
+        change = next(self.replaced.find(file.version, until), 0) if until >= self.first_with_content else 0
+        if change and (replaced := self.replaced[change]).content == file.content:
+            self.replaced[change] = replaced._replace(content=content)
 
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
         """Add a deletion or an expiry."""
@@ -339,7 +362,7 @@ class History:
 
     def deleted_bytes(self, change: int) -> int:
         """Return the size of the small content that is held because a change has replaced or removed it."""
-        return len(self.replaced[change].content or b"")
+        return size_of(self.replaced[change].content or b"")
 
     def forget_deleted(self, first_version: int, last_version: int) -> None:
         """Drop the small content that the deletions among these changes have removed."""

@@ -6,7 +6,7 @@ and what it looked like after any of these changes is a prefix of it.
 
 A lineage with small content costs what was appended. Once it has ended, the rest counts as replaced content. A lineage
 with large content costs nothing until it has ended, and then counts separately. Even a short extent counts as large,
-because it holds its whole blob.
+because it holds its whole blob, unless that is a medium blob.
 
 A patch ends a lineage too, but the next one shares most of the content. So an *edited* lineage costs only what its
 successor lacks, counts separately as well, and goes at the latest together with that successor.
@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import Content, pieces_of, slice_from_end
+from fileserver.model.contents import Content, is_small, pieces_of, slice_from_end
 from fileserver.model.files import Name
 
 PIECE_BYTES_MIN: Final = 64
@@ -144,7 +144,7 @@ class LineageTable:
             else:
                 self._edited.remove((lineage.last_version, number))
                 del self.predecessors[lineage.successor]
-        elif type(lineage.content) is not tuple:
+        elif type(lineage.content) is bytes or is_small(lineage.content):
             self.small_bytes += sign * (lineage.end - lineage.start)
         elif lineage.name is None:
             self.large_bytes += sign * max(lineage.end, PIECE_BYTES_MIN * len(pieces_of(lineage.content)))

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 import attrs
 import cbor2
 
+from fileserver.model.contents import Content, size_of
 from fileserver.model.files import Attributes, File
 
 WRITES_MAX: Final = 256
@@ -34,7 +35,7 @@ class Replaced(NamedTuple):
     """What one change has replaced."""
 
     version: int = 0
-    content: bytes | None = None
+    content: Content | None = None
     """None after an append, or if the content is too large for the history. Empty if it is in a lineage."""
     modified_us: int = 0
     packed_attributes: bytes = b""
@@ -58,7 +59,7 @@ class ReplacedTable:
     in_lineages: dict[int, tuple[int, int]] = attrs.field(factory=dict)
     """By change: the lineage that has the replaced content, and the size of that content."""
     _versions: bytearray = attrs.field(factory=bytearray)
-    _contents: list[bytes | None] = attrs.field(factory=list)
+    _contents: list[Content | None] = attrs.field(factory=list)
     _dates: list[int] = attrs.field(factory=list)
     _attributes: dict[int, bytes] = attrs.field(factory=dict)
     """By change, so that files without attributes cost nothing here."""
@@ -66,7 +67,7 @@ class ReplacedTable:
     def add(
         self,
         versions: Sequence[int],
-        contents: Sequence[bytes | None],
+        contents: Sequence[Content | None],
         content_bytes: int,
         dates: Sequence[int],
         attributes: Sequence[Attributes],
@@ -100,14 +101,14 @@ class ReplacedTable:
 
     def __setitem__(self, change: int, new: Replaced) -> None:
         at = change - self.first_change
-        self.size_bytes -= len(self._contents[at] or b"") + len(self._attributes.pop(change, b""))
-        self.size_bytes += len(new.content or b"") + len(new.packed_attributes)
+        self.size_bytes -= size_of(self._contents[at] or b"") + len(self._attributes.pop(change, b""))
+        self.size_bytes += size_of(new.content or b"") + len(new.packed_attributes)
         version, self._contents[at], self._dates[at], packed = new
         if packed:
             self._attributes[change] = packed
         _VERSION.pack_into(self._versions, _VERSION.size * at, version)
 
-    def __iter__(self) -> Iterator[tuple[int, bytes | None, int, bytes]]:
+    def __iter__(self) -> Iterator[tuple[int, Content | None, int, bytes]]:
         """Return the fields of each `Replaced`. The table must not change meanwhile."""
         versions = chain.from_iterable(_VERSION.iter_unpack(self._versions))
         changes = range(self.first_change, self.first_change + len(self._contents))
@@ -130,7 +131,8 @@ class ReplacedTable:
     def release(self, start: int, end: int) -> None:
         """Free the content and attributes of the changes from ``start`` to before ``end``."""
         part = slice(start - self.first_change, end - self.first_change)
-        self.size_bytes -= sum(map(len, filter(None, self._contents[part])))
+        contents = self._contents[part]
+        self.size_bytes -= sum(map(size_of if tuple in map(type, contents) else len, filter(None, contents)))
         self._contents[part] = [None] * (end - start)
         if self._attributes:
             self.size_bytes -= sum(map(len, map(self._attributes.pop, range(start, end), repeat(b""))))

@@ -56,6 +56,10 @@ class OneChange(NamedTuple):
             return lineages.slice(self.lineage, 0, self.end)
         return self.content if self.kind == EventKind.WRITE else None
 
+    def with_content(self, _at: int, content: Content) -> StoredSlot:
+        """Return the slot with equal content in another form."""
+        return tuple(self._replace(content=content))
+
     def without_content(self, _at: int | None = None) -> StoredSlot:
         """Return the slot without its content."""
         return self.name, self.kind, self.clock_us, self.client, self.deadline_us, self.start, self.end, None, 0
@@ -90,6 +94,11 @@ class WriteRun(NamedTuple):
     def file_content(self, at: int, _lineages: LineageTable) -> Content | None:
         """Return the content of a write; None if it is gone."""
         return self.contents[at] if self.contents else None
+
+    def with_content(self, at: int, content: Content) -> StoredSlot:
+        """Return the slot with equal content in another form."""
+        contents = self.contents or ()
+        return tuple(self._replace(contents=(*contents[:at], content, *contents[at + 1 :])))
 
     def without_content(self, at: int | None = None) -> StoredSlot:
         """Return the slot without the content of one write, or of all."""

@@ -33,6 +33,7 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
 from fileserver.store.content.layout import STEPS_PER_PIECE
+from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.content.undo import rebuilt
 from fileserver.store.meter import Meter
 from fileserver.store.tables.kept.chains import Chains
@@ -102,6 +103,8 @@ class VersionTable:
     charged_bytes: int = attrs.field(default=0, init=False)
     resident_bytes: int = attrs.field(default=0, init=False)
     """The memory that the content takes beside its blobs."""
+    sealable: SealableIndex[tuple[Name, int]] = attrs.field(factory=SealableIndex, init=False)
+    """The kept versions, by name and id."""
     digest: int = attrs.field(default=0, init=False)
     removed: int = attrs.field(default=0, init=False)
     """How many rows this server has removed since it loaded the store."""
@@ -345,6 +348,8 @@ class VersionTable:
             self.versions += sign
             self.charged_bytes += sign * row.charged_bytes
             self.resident_bytes += sign * _memory_of(row.content)
+            if type(row.content) is not bytes or len(row.content) > LOOSE_BYTES_MAX:
+                self.sealable.note((row.name, row.id), row.content if sign > 0 else b"")
             self._quotas.add(row.name, sign * row.charged_bytes, sign)
             if not row.charged_bytes and row.size and row.flags & HAS_CONTENT:
                 self._renamed.count(row, sign)

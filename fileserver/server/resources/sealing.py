@@ -1,0 +1,201 @@
+"""Decides when content of medium size moves into blobs (:mod:`fileserver.store.commands.sealing`).
+
+Only the leader does so, and only once there is enough such content. A blob costs a file and a flush, which would be
+wasted on content that is overwritten a moment later. So the leader seals:
+
+* kept versions, which never change,
+* the oldest files, by as much as the store has grown, or as they take too much memory,
+* files that haven't changed for a while.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final, TypeAlias
+
+import attrs
+
+from fileserver.model.blob_checksums import checksum_of
+from fileserver.model.blobs import Extent
+from fileserver.model.commands import ANY_VERSION, Proposal, Seal, Unseal
+from fileserver.model.contents import FEW_PIECES, PIECE_BYTES, pieces_of
+from fileserver.model.files import File, Name
+from fileserver.model.users import BY_SERVER, Author
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.resources.own_batches import execute_batch
+from fileserver.store.commands.sealing import holder_of, pack_ranges
+from fileserver.store.content.medium import cut_extents, sealable_bytes
+from fileserver.store.formats.batches import encode_batch
+from fileserver.store.store import Store
+from fileserver.store.tables.kept.row import Row
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime
+
+LOOK_US: Final = 100_000
+LOOKS_UNCHANGED: Final = 100
+"""A file that stays unchanged for this many looks is worth sealing."""
+_VERSIONS_AT_ONCE: Final = 128
+_BYTES_AT_ONCE: Final = 4 << 20
+_RANGES_AT_ONCE: Final = 1000
+_TWINS_MAX: Final = 20_000
+_AUTHOR: Final = Author(b"sealing", BY_SERVER)
+_ANY_SEAL: Final = Proposal((Seal(b"", 0),))
+
+_Version: TypeAlias = tuple[Name, int]
+"""A name with the id of a kept version, or with `ANY_VERSION` for the current file."""
+
+
+@attrs.define(eq=False)
+class SealingJob:
+    """Runs on every server."""
+
+    _store: Store
+    _execute: Callable[[bytes], Awaitable[None]]
+    """Returns once a batch has been applied."""
+    _load: Callable[[Extent], Awaitable[list[bytes] | None]]
+    _sleep: Callable[[int], Awaitable[None]]
+    _may_propose: Callable[[], bool]
+    _loose_bytes_min: int
+    """So much content is never sealed."""
+    _loose_bytes_max: int
+    """Beyond this, even content that keeps changing is sealed."""
+    _twins: OrderedDict[tuple[int, int], _Version] = attrs.field(factory=OrderedDict, init=False)
+    """The last sealed versions by size and checksum. Copies share their memory, so they have to share a blob too."""
+
+    def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
+        """Return the tasks to run until cancelled. They are separate, so that a slow disk read holds up no sealing."""
+        return self._seal_growth, self._seal_unchanged, self._unseal_cut
+
+    @property
+    def _is_active(self) -> bool:
+        return self._may_propose() and not _ANY_SEAL.is_too_new_for(self._store.cluster_version)
+
+    @property
+    def _is_due(self) -> bool:
+        return self._store.sealable_bytes > self._loose_bytes_min and self._is_active
+
+    async def _propose(self, commands: Iterable[Seal | Unseal]) -> None:
+        proposals = [Proposal((command,), author=_AUTHOR) for command in commands]
+        await self._execute(encode_batch(proposals, self._store.cluster_version))
+
+    # Sealing
+
+    async def _seal_growth(self) -> None:
+        store, grown_bytes = self._store, 0
+        seen_bytes = store.table.small_bytes
+        while True:
+            grown_bytes += store.table.small_bytes - seen_bytes
+            grown_bytes, seen_bytes = min(max(grown_bytes, 0), store.sealable_bytes), store.table.small_bytes
+            due: list[_Version] = []
+            if self._is_due:
+                due += islice(store.kept.sealable.sizes, _VERSIONS_AT_ONCE)
+                wanted_bytes = max(grown_bytes, store.table.sealable.size_bytes - self._loose_bytes_max)
+                for name, size in islice(store.table.sealable.sizes.items(), _VERSIONS_AT_ONCE):
+                    if 2 * wanted_bytes >= size:
+                        due.append((name, ANY_VERSION))
+                        wanted_bytes, grown_bytes = wanted_bytes - size, grown_bytes - size
+            await (self._seal(due) if due else self._sleep(LOOK_US))
+
+    async def _seal_unchanged(self) -> None:
+        store = self._store
+        while True:
+            last_version = store.version
+            await self._sleep(LOOKS_UNCHANGED * LOOK_US)
+            for _ in range(0, len(store.table.sealable.sizes), _VERSIONS_AT_ONCE):
+                if not self._is_due:
+                    break
+                await self._seal(self._next_unchanged(last_version))
+
+    def _next_unchanged(self, last_version: int) -> list[_Version]:
+        table, due = self._store.table, []
+        for name in [*islice(table.sealable.sizes, _VERSIONS_AT_ONCE)]:
+            table.sealable.sizes.move_to_end(name)
+            if (file := table.get(name)) and file.version <= last_version:
+                due.append((name, ANY_VERSION))
+        return due
+
+    async def _seal(self, due: Sequence[_Version]) -> None:
+        remaining = iter(due)
+        while self._is_active and (commands := self._next_seals(remaining)):
+            await self._propose(commands)
+        await self._sleep(0)
+
+    def _next_seals(self, due: Iterable[_Version]) -> list[Seal]:
+        commands, size_bytes = [], 0
+        for name, version in due:
+            if holder := holder_of(self._store, name, version):
+                commands.append(Seal(name, holder.version, *self._twin_of(name, holder)))
+                if (size_bytes := size_bytes + sealable_bytes(holder.content)) >= _BYTES_AT_ONCE:
+                    break
+        return commands
+
+    def _twin_of(self, name: Name, holder: File | Row) -> _Version:
+        """Return the last version that was sealed with the same content, and take its place."""
+        # A weak checksum is enough, because the command compares digests.
+        key = holder.size, checksum_of(it for it in pieces_of(holder.content)[:FEW_PIECES] if isinstance(it, bytes))
+        twin = self._twins.pop(key, (b"", 0))
+        self._twins[key] = name, holder.version
+        if len(self._twins) > _TWINS_MAX:
+            self._twins.popitem(last=False)
+        return twin
+
+    # Unsealing
+
+    async def _unseal_cut(self) -> None:
+        store = self._store
+        while True:
+            await self._sleep(2 * LOOK_US)
+            for _ in range(max(len(store.table.sealable.cut), len(store.kept.sealable.cut))):
+                if not self._is_active:
+                    break
+                if names := store.table.sealable.cut:
+                    name, _ = names.popitem(last=False)
+                    if not await self._unseal(name, ANY_VERSION):
+                        names[name] = None
+                if versions := store.kept.sealable.cut:
+                    version, _ = versions.popitem(last=False)
+                    if not await self._unseal(*version):
+                        versions[version] = None
+                await self._sleep(0)
+
+    async def _unseal(self, name: Name, version: int) -> bool:
+        """Make some cut extents of a version loose. Return False if that has to be tried again."""
+        extents, purges = self._next_cut(name, version), self._store.purges.count
+        blocks = {}
+        for blob in dict.fromkeys(extent.blob for extent in extents):
+            if (pieces := blob.whole().from_memory() or await self._load(blob.whole())) is None:
+                return False
+            blocks[blob.id] = b"".join(pieces)
+        if self._store.purges.count != purges:  # Purged bytes mustn't enter the log again.
+            return False
+        if extents:
+            content = b"".join([blocks[it.blob.id][it.start : it.end] for it in extents])
+            await self._propose([Unseal(name, version, pack_ranges(extents), content)])
+        return True
+
+    def _next_cut(self, name: Name, version: int) -> list[Extent]:
+        holder = holder_of(self._store, name, version)
+        extents: dict[bytes, Extent] = {}
+        room_bytes, blobs = PIECE_BYTES, set()
+        for extent in cut_extents(holder.content)[:_RANGES_AT_ONCE] if holder else ():
+            if (key := pack_ranges([extent])) not in extents:
+                blobs.add(extent.blob.id)
+                if (room_bytes := room_bytes - len(extent)) < 0 or len(blobs) * PIECE_BYTES > _BYTES_AT_ONCE:
+                    break
+                extents[key] = extent
+        return [*extents.values()]
+
+
+def sealing_job_for(store: Store, node: Node, blobs: BlobStore, runtime: Runtime, memory_bytes: int) -> SealingJob:
+    """Return the job of a server in a cluster, whose content may take ``memory_bytes``."""
+
+    def may_propose() -> bool:
+        return node.raft.is_leader and not (node.refuses_changes or blobs.writer.is_behind)
+
+    # Each snapshot rewrites what is loose, which should be little beside the log that the snapshot replaces.
+    limits = min(node.options.snapshot_log_bytes // 4, memory_bytes // 16), memory_bytes // 8
+    execute = partial(execute_batch, node, runtime)
+    return SealingJob(store, execute, blobs.load_and_check, runtime.sleep, may_propose, *limits)

@@ -1,0 +1,116 @@
+"""Moving content of medium size into blobs and back, as the leader says (:mod:`fileserver.server.resources.sealing`).
+
+Theory of operation
+    Every server has the content already, so `Seal` only names a version. The file, its row and the history then share
+    the new blob, which the cache can evict and snapshots only name. Neither command takes a version.
+
+    Clients mustn't notice. So the history goes on charging the content as small, and quotas ignore the bytes of a
+    medium blob that a patch or a truncation hides. These bytes mustn't stay on disk, since nobody pays for them and
+    they may be purged. So the leader sends the rest of the blob with `Unseal`, which makes it loose again.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from functools import cache
+from itertools import accumulate
+from struct import Struct
+from typing import Final
+
+from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.commands import ANY_VERSION, Seal, Unseal
+from fileserver.model.contents import FEW_PIECES, Content, Piece, extents_of, join_all, pieces_of
+from fileserver.model.files import File, Name
+from fileserver.store.content import undo
+from fileserver.store.content.layout import Layout
+from fileserver.store.content.medium import digest_of, number_bytes, sealable_bytes, sealed
+from fileserver.store.state import State
+from fileserver.store.tables.kept.row import EDITED, KEPT, Row
+
+_STEPS_PER_VERSION: Final = 2000
+_STEPS_PER_PIECE: Final = 20
+_RANGE: Final = Struct("<QII")
+"""The number of a blob, and a start and an end in it."""
+
+
+def holder_of(state: State, name: Name, version: int) -> File | Row | None:
+    """Return the current file or the row that has the content of a version, if any."""
+    file = state.table.get(name)
+    if file is not None and version in (file.version, ANY_VERSION):
+        return file
+    row = state.kept.find(name, version)
+    return row if row is not None and row.flags & KEPT else None
+
+
+def _has_record(holder: File | Row) -> bool:
+    """Return whether the content is an undo record."""
+    return isinstance(holder, Row) and bool(holder.flags & EDITED)
+
+
+def seal(command: Seal, state: State) -> None:
+    """Seal a version, unless it is gone."""
+    holder = holder_of(state, command.name, command.version)
+    if holder is None or not sealable_bytes(holder.content):
+        return
+    twin = holder_of(state, command.twin, command.twin_version) if command.twin_version else None
+    shared = {it.blob.digest: it.blob for it in extents_of(pieces_of(twin.content)[:FEW_PIECES])} if twin else {}
+
+    def blob_for(piece: bytes) -> Extent:
+        digest = digest_of(piece)
+        return shared[digest].whole() if digest in shared else state.sealer.seal_medium(piece, digest)
+
+    head_bytes = undo.head_bytes if _has_record(holder) else number_bytes
+    _replace(state, command.name, holder, sealed(holder.content, head_bytes(holder.content), blob_for))
+    if isinstance(holder, Row):
+        state.kept.sealable.skip((holder.name, holder.id))
+    else:
+        state.table.sealable.skip(command.name)
+
+
+def pack_ranges(extents: Iterable[Extent]) -> bytes:
+    """Return the ``ranges`` of an `Unseal`."""
+    return b"".join([_RANGE.pack(it.blob.id.number, it.start, it.end) for it in extents])
+
+
+def unseal(command: Unseal, state: State) -> None:
+    """Replace the extents that lie within the ranges. The file may have been patched again since they were read."""
+    holder, data = holder_of(state, command.name, command.version), command.content
+    if holder is None or not command.ranges or len(command.ranges) % _RANGE.size or not isinstance(data, bytes):
+        return
+    given = [*_RANGE.iter_unpack(command.ranges)]
+    *offsets, size = accumulate([max(end - start, 0) for _, start, end in given], initial=0)
+    if size != len(data):
+        return
+    ranges, pieces = sorted(zip(given, offsets, strict=True)), pieces_of(holder.content)
+
+    @cache  # Copied parts can repeat one extent thousands of times.
+    def loosened(number: int, start: int, end: int) -> Content | None:
+        (found, low, high), offset = ranges[bisect_right(ranges, ((number, start, BLOB_BYTES_MAX), 0)) - 1]
+        if found != number or not low <= start < end <= high:
+            return None
+        loose = data[offset + start - low : offset + end - low]
+        # No `Seal` would follow for so many pieces.
+        return sealed(loose, 0, state.sealer.seal_medium) if len(pieces) > FEW_PIECES else loose
+
+    def replaced(it: Piece) -> Content:
+        return (type(it) is Extent and it.blob.is_medium and loosened(it.blob.id.number, it.start, it.end)) or (it,)
+
+    _replace(state, command.name, holder, join_all(map(replaced, pieces)))
+
+
+def _replace(state: State, name: Name, holder: File | Row, content: Content) -> None:
+    """Give a version equal content, in all tables that share it."""
+    state.meter.charge(_STEPS_PER_VERSION + _STEPS_PER_PIECE * len(pieces_of(holder.content)))
+    if isinstance(holder, Row):
+        state.kept.put(holder._replace(content=content))
+        if not _has_record(holder):
+            state.history.share_version(holder.file(holder.content), content, holder.until)
+        return
+    state.table.put(name, holder._replace(content=content))
+    if not isinstance(holder.content, bytes):  # A sealed piece wastes nothing.
+        state.table.set_layout(name, Layout.of(content))
+    state.history.share_content(name, content)
+    state.history.share_version(holder, content)
+    if state.kept.rows:
+        state.kept.note_compacted(name, holder.version, content, 0)

@@ -1,0 +1,98 @@
+"""When the leader seals and unseals content of medium size."""
+
+from __future__ import annotations
+
+from io import BytesIO
+
+import pytest
+import trio
+
+from fileserver.model.blobs import Extent
+from fileserver.server.resources.sealing import SealingJob
+from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import copy, new_store, run, write
+from tests.stage1_fileserver.store.test_edits import NAME, patch, truncate
+from tests.stage1_fileserver.store.test_kept_versions import keep
+from tests.stage1_fileserver.store.test_medium_content import SIZE, picture, seal_all
+
+
+@pytest.fixture
+async def store(nursery: trio.Nursery, autojump_clock: object) -> Store:
+    """A store in the previous cluster version, whose job tolerates 5 pictures, and 20 that keep changing."""
+    store = new_store(cluster_version=3)
+
+    async def execute(batch: bytes) -> None:
+        await trio.sleep(0.001)
+        store.apply(0, 1, BytesIO(batch))
+
+    async def load(extent: Extent) -> list[bytes] | None:
+        await trio.sleep(0.001)
+        return extent.from_memory()
+
+    async def sleep(duration_us: int) -> None:
+        await trio.sleep(duration_us / 1e6)
+
+    job = SealingJob(store, execute, load, sleep, lambda: True, 5 * SIZE, 20 * SIZE)
+    for task in job.tasks():
+        nursery.start_soon(task)
+    await trio.sleep(0.01)
+    return store
+
+
+async def write_pictures(store: Store, count: int) -> int:
+    """Write files, wait a second, and return how many blobs were made."""
+    before = store.sealer.next_number
+    for number in range(count):
+        run(store, write(b"s/%d" % number, picture(store.version)))
+    await trio.sleep(1)
+    return store.sealer.next_number - before
+
+
+async def test_a_few_files_stay_loose(store: Store) -> None:
+    store.upgrade(4)
+    await write_pictures(store, 5)
+    await trio.sleep(30)
+    assert store.sealable_bytes == 5 * SIZE
+
+
+async def test_old_files_are_sealed_only_after_the_upgrade(store: Store) -> None:
+    assert await write_pictures(store, 300) == 0
+    store.upgrade(4)
+    await trio.sleep(1)
+    assert store.sealable_bytes <= 5 * SIZE
+
+
+async def test_files_that_keep_changing_are_sealed_once_they_rest(store: Store) -> None:
+    store.upgrade(4)
+    assert [await write_pictures(store, 15) for _ in range(25)] == [15] + [0] * 24
+    await trio.sleep(21)
+    assert store.sealable_bytes == 0
+
+
+async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: Store) -> None:
+    store.upgrade(4)
+    run(store, keep(b"s/"))
+    for _ in range(3):
+        await write_pictures(store, 40)
+        assert store.sealable_bytes <= 20 * SIZE
+
+
+async def test_copies_share_one_blob(store: Store) -> None:
+    store.upgrade(4)
+    run(store, write(b"a", picture(1)), *(copy(b"a", b"%d" % number) for number in range(300)))
+    assert await write_pictures(store, 0) == 1
+    assert store.sealable_bytes == 0
+
+
+async def test_cut_files_and_versions_release_their_blob_once_it_can_be_read(store: Store) -> None:
+    store.upgrade(4)
+    run(store, keep(b"s/"), write(NAME, picture(1)))
+    seal_all(store)
+    blob = store.lookup(NAME).content[0].blob
+    blocks, blob.blocks = blob.blocks, {}
+    run(store, patch(1, b"!"), truncate(9))
+    await trio.sleep(1)
+    blob.blocks = blocks
+    await trio.sleep(1)
+    assert store.lookup(NAME).content == b"x!" + picture(1)[2:9]
+    assert store.kept.file_of(store.kept.find(NAME, 1)).content == picture(1)
