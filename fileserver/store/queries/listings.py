@@ -86,7 +86,7 @@ def _is_id(index: RowIndex, version: Version) -> bool:
 
 def _recent_versions(history: History, name: Name, before: int) -> Iterator[tuple[int, Version | None]]:
     oldest = 0  # The oldest change so far that has its content.
-    for version, event in history.changes_of(name):
+    for version, event in history.changes_of(name, before):
         # Nobody has seen a version that its own transaction has replaced, and an undo must not stop there.
         is_transient = 0 < oldest <= history.transactions.end_of(version)
         replacing = oldest

@@ -98,11 +98,15 @@ def _drop(purged: Purged, history: History) -> Iterator[int]:
         yield 1 + len(names) // _NAMES_PER_COST
         if not (purged.is_prefix or purged.name in names):
             continue
-        for change, name in reversed([each for each in enumerate(names, first) if purged.has_name(each[1])]):
-            if change in searched:
-                if name in seen or purged.versions is not None:  # A file's last change has made its current version.
-                    history.drop_written(change, purged.now)
+        changes, current = [], set()
+        for change in range(min(first + len(names), searched.stop) - 1, max(first, searched.start) - 1, -1):
+            if (name := names[change - first]) not in seen:
+                if not purged.has_name(name):
+                    continue
                 seen.add(name)
-                if history.replaced[change].version in searched:
-                    history.drop_replaced(change, purged.now)
-                yield _DROP_COST
+                if purged.versions is None:  # A file's last change has made its current version.
+                    current.add(change)
+            changes.append(change)
+        if changes:
+            history.drop(changes, current, searched, purged.now)
+            yield _DROP_COST * len(changes)

@@ -13,6 +13,7 @@ from fileserver.store.content.layout import Layout
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import new_store, propose, run, write
+from tests.stage6_speed.counting import lines_run
 
 WRITES = 1200
 PURGE = propose(Purge(b"a"))
@@ -65,3 +66,18 @@ def test_only_windows_that_hide_a_part_of_a_purged_blob_are_rewritten() -> None:
     whole, cut, unused = (Extent(Blob(BlobId(number, WINDOW_BYTES, 0)), 0, WINDOW_BYTES) for number in (1, 2, 3))
     layout = Layout.of((whole, b"patch", cut[5:], whole[5:]))
     assert [window_with(layout, {each.blob.id}) for each in (whole, cut, unused)] == [None, WINDOW_BYTES, None]
+
+
+def test_a_run_of_writes_is_purged_at_once() -> None:
+    store = new_store()
+    run(store, write(b"a", b""), write(b"b", b"other"), *[write(b"a", b"secret")] * (WRITES - 2))
+    assert lines_run(lambda: (run(store, PURGE), store.advance(1))) < 20 * WRITES
+    assert_only_the_current_version_is_left(store)
+    assert store.history.content(2) == b"other"
+
+
+def test_a_page_of_old_versions_skips_runs_of_newer_ones() -> None:
+    store, found = new_store(), []
+    run(store, *[write(b"a", b"x")] * WRITES)
+    assert lines_run(lambda: found.extend(filter(None, readable_versions(store, b"a", 3)))) < 10 * WRITES
+    assert [each.file.version for each in found] == [2, 1]

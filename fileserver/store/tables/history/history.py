@@ -32,16 +32,16 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from copy import copy
-from itertools import islice, pairwise, starmap, takewhile
+from itertools import filterfalse, islice, pairwise, starmap, takewhile
 from typing import Final
 
 import attrs
 
 from fileserver.model.contents import PIECE_BYTES, Content, is_small, pieces_of, size_of
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import Attributes, File, Name
+from fileserver.model.files import VERSION_MAX, Attributes, File, Name
 from fileserver.store.tables.history.lineages import PIECE_BYTES_MIN, Lineage, LineageTable
 from fileserver.store.tables.history.replaced import WRITES_MAX, Replaced, ReplacedTable
 from fileserver.store.tables.history.slots import (
@@ -336,6 +336,25 @@ class History:
         if self.limit_bytes and until >= self.first_with_content:
             self.purged[version] = self.next_version
 
+    def drop(self, changes: Sequence[int], current: Container[int], versions: range, now: int) -> None:
+        """Purge changes of one slot: their content unless it is ``current``, and the ``versions`` that they replace."""
+        place = self._place_of(changes[0])
+        slot, first = as_slot(self._slots[place]), self._starts[place]
+        if isinstance(slot, OneChange):
+            if first not in current:
+                self.drop_written(first, now)
+            if self.replaced[first].version in versions:
+                self.drop_replaced(first, now)
+            return
+        contents = [*(slot.contents or ())]  # A run has no lineages, and is rebuilt only once.
+        for change in filterfalse(current.__contains__, changes):
+            if slot.sizes[change - first]:
+                contents[change - first] = None
+            else:
+                self.drop_written(change, now)
+        self._slots[place] = slot.with_contents(tuple(contents))
+        self.replaced.erase(changes, versions)
+
     def drop_written(self, change: int, now: int) -> None:
         """Drop the content of a change for a purge at the version ``now``."""
         if lineage := self.lineage_of(change):
@@ -409,12 +428,17 @@ class History:
                 yield slot.event(version, version - first, self.lineages)
             start, place = following, place + 1
 
-    def changes_of(self, name: Name) -> Iterator[tuple[int, Event | None]]:
-        """Yield the changes of a file with their versions, newest first, and None now and then during the search."""
+    def changes_of(self, name: Name, before: int = VERSION_MAX) -> Iterator[tuple[int, Event | None]]:
+        """Yield the changes of a file with their versions, newest first, and None now and then during the search.
+
+        From the version ``before`` on, yield only the oldest change of each slot.
+        """
         searched = 0
         for version, slot in zip(reversed(self._starts), reversed(self._slots), strict=True):
             names = names_in(slot)
             if name in names:
+                if version >= before:
+                    names = names[: names.index(name) + 1]
                 for change in reversed([version + at for at, each in enumerate(names) if each == name]):
                     yield change, self.change(change)
             searched += _NAMES_PER_SLOT + len(names)

@@ -9,7 +9,7 @@ versions are packed into one byte string, which a read searches.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
 from functools import lru_cache
 from itertools import chain, repeat
@@ -107,6 +107,16 @@ class ReplacedTable:
         if packed:
             self._attributes[change] = packed
         _VERSION.pack_into(self._versions, _VERSION.size * at, version)
+
+    def erase(self, changes: Iterable[int], versions: range) -> None:
+        """Forget what these changes have replaced, if that is one of the versions."""
+        contents, packed = self._contents, self._versions
+        for change in changes:
+            at = change - self.first_change
+            if _VERSION.unpack_from(packed, offset := _VERSION.size * at)[0] in versions:
+                _VERSION.pack_into(packed, offset, 0)
+                self.size_bytes -= size_of(contents[at] or b"") + len(self._attributes.pop(change, b""))
+                contents[at], self._dates[at] = None if contents[at] is None else b"", 0
 
     def __iter__(self) -> Iterator[tuple[int, Content | None, int, bytes]]:
         """Return the fields of each `Replaced`. The table must not change meanwhile."""

@@ -102,9 +102,13 @@ class WriteRun(NamedTuple):
 
     def without_content(self, at: int | None = None) -> StoredSlot:
         """Return the slot without the content of one write, or of all."""
-        names, contents, sizes, clock_us, deadlines, clients = self
+        contents = self.contents
         others = None if at is None or contents is None else (*contents[:at], None, *contents[at + 1 :])
-        return names, others, sizes, clock_us, deadlines, clients
+        return self.with_contents(others)
+
+    def with_contents(self, contents: tuple[Content | None, ...] | None) -> StoredSlot:
+        """Return the slot with other contents."""
+        return self.names, contents, self.sizes, self.clock_us, self.deadlines, self.clients
 
 
 Slot: TypeAlias = OneChange | WriteRun
