@@ -93,8 +93,6 @@ class ArchiveReader(io.RawIOBase):
         if first_line not in (_FORMAT_1, _FORMAT_2, _FORMAT_3, _FORMAT_4):
             raise BadBackup("it was made by a newer version of this program, which is needed to read it")
         self._digest.update(first_line)
-        self.has_details: Final = first_line != _FORMAT_1
-        """Whether the files have dates and attributes."""
 
     def readable(self) -> bool:
         """Return True; the buffer asks for it."""

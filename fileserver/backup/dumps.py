@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import BinaryIO, Final
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.client import Client, NotAppliedError, ProtocolError
@@ -93,12 +93,13 @@ def _received(download: Download) -> Iterator[Item]:
 
 def dump_in(archive: ArchiveReader) -> Dump:
     """Return the dump in a backup file. It raises BadBackup and ProtocolError."""
-    return Dump(_parsed(archive))
+    return Dump(items_in(archive))
 
 
-def _parsed(archive: ArchiveReader) -> Iterator[Item]:
+def items_in(file: ArchiveReader | BinaryIO) -> Iterator[Item]:
+    """Parse a dump that has been saved."""
     parser = ReplyParser()
-    while data := archive.read(PIECE_BYTES):
+    while data := file.read(PIECE_BYTES):
         parser.feed(data)
         try:
             while (item := parser.next_item()) is not None:

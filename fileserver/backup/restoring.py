@@ -1,6 +1,6 @@
 """Load a backup into a new cluster.
 
-The file is read twice: first to check all of it, then to send its contents. Each request can be sent again, so a server
+The backup is read twice: first to check it, then to send its contents. Each request can be sent again, so a server
 may fail at any time, and an interrupted restore can be repeated with the same file
 (:mod:`fileserver.store.tables.imports`). What comes through a pipe is kept in a temporary file in between: the cluster
 can't undo an import, so nothing is sent until the backup is known to be complete.
@@ -11,23 +11,21 @@ Before the import ends, the cluster's files and kept versions are counted and co
 from __future__ import annotations
 
 import math
-import shutil
-import tempfile
 import time
 from bisect import bisect_right, insort
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice, starmap
-from typing import Any, BinaryIO, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import attrs
 
-from fileserver.backup.archive import ArchiveReader, BadBackup
+from fileserver.backup.archive import BadBackup
 from fileserver.backup.batches import Change, Sender, naming, status_of
-from fileserver.backup.dumps import Dump, Interrupted, dump_in
+from fileserver.backup.dumps import Dump, Interrupted
 from fileserver.backup.progress import Progress
+from fileserver.backup.sources import Place, Source, opened
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.client.session import expect, run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, SetRule
@@ -39,7 +37,6 @@ from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_versi
 from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
 
-_BUFFER_BYTES: Final = 1024 * 1024
 _ATTEMPTS: Final = 3
 """How often to send a file that is too large to be held in memory."""
 _COUNT_SECONDS: Final = 2.0
@@ -85,7 +82,7 @@ class Tally:
 
 @attrs.frozen
 class Backup:
-    """The description of a backup file."""
+    """The description of a backup."""
 
     version: int
     """The last version that its cluster had given out."""
@@ -93,8 +90,6 @@ class Backup:
     settings: ClusterSettings
     """Empty in the backups of earlier releases."""
     checksum: str
-    has_details: bool
-    """Whether its files have dates and attributes."""
     has_origins: bool
     """Whether its files have their identities and the dates of their renames."""
     tally: Tally
@@ -110,11 +105,15 @@ class Backup:
     missing_versions: int = 0
 
 
-def check(file: BinaryIO) -> Backup:
-    """Read the whole file. Raises BadBackup if it is damaged or isn't a backup."""
-    archive = ArchiveReader(file)
+def check(place: Place) -> Backup:
+    """Read a whole backup. Raises BadBackup if it is damaged or isn't a backup."""
+    with opened(place, is_read_once=True) as source:
+        return _check(source)
+
+
+def _check(source: Source) -> Backup:
     try:
-        dump = dump_in(archive)
+        dump = source.outline()
     except ProtocolError as error:
         raise BadBackup("it has no files") from error
     try:
@@ -128,21 +127,17 @@ def check(file: BinaryIO) -> Backup:
                 tally.add(*each)
     except (ProtocolError, ValueError) as error:
         raise BadBackup("its files are malformed") from error
-    while archive.read(_BUFFER_BYTES):
-        pass
     try:
         gaps = [*map(gap_without, dump.lost_versions)]
     except ValueError as error:
         raise BadBackup("its kept versions are malformed") from error
     settings = attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=[*settings.rule_set.gaps, *gaps]))
-    files, checksum = dump.head.files - settings.rows - len(dump.lost), archive.checksum.hex()
+    files, checksum = dump.head.files - settings.rows - len(dump.lost), source.verify()
     lost = tuple(dump.lost), tuple(dump.lost_versions)
-    return Backup(
-        dump.head.version, files, settings, checksum, archive.has_details, dump.head.has_origins, tally, *lost
-    )
+    return Backup(dump.head.version, files, settings, checksum, dump.head.has_origins, tally, *lost)
 
 
-def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
+def restore(client: Client, place: Place, progress: Progress) -> Backup:
     """Load a backup. Nothing is changed if the file is damaged or the cluster isn't new.
 
     Raises:
@@ -150,22 +145,18 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
         ClusterTooOld: the backup needs a higher cluster version.
         NotEmpty: the cluster isn't new, or was changed in the meantime.
     """
-    if not file.seekable():
-        with _spooled(file) as copy:
-            return restore(client, copy, progress)
-    start = file.tell()
-    backup = check(file)
+    with opened(place) as source:
+        return _restore(client, source, progress)
 
-    def read() -> Dump:
-        file.seek(start)
-        return dump_in(ArchiveReader(file))
 
+def _restore(client: Client, source: Source, progress: Progress) -> Backup:
+    backup, read = _check(source), source.dump
     is_upgraded = bool(backup.has_origins or backup.settings.rule_set or backup.settings.rows) and _is_upgraded(client)
     if backup.has_origins and not is_upgraded:
         if backup.settings.rule_set:
             raise ClusterTooOld
         backup = attrs.evolve(backup, has_lost_origins=True)  # After a disaster, they aren't worth waiting for.
-    orphans = [*_orphans(read(), backup.lost_versions)] if backup.lost_versions else []
+    orphans = [*_orphans(source.outline(), backup.lost_versions)] if backup.lost_versions else []
     backup.tally.kept_versions -= len(orphans)
     name = backup.checksum.encode()
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
@@ -275,21 +266,6 @@ def _send_files(sender: Sender, read: Callable[[], Dump], imports: Callable[[Dum
             failures[sender.count] += 1
             if failures[sender.count] == _ATTEMPTS:
                 raise
-
-
-@contextmanager
-def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
-    """Yield a copy of the stream in a temporary file, which has no name and so can't be left behind."""
-    with tempfile.TemporaryFile() as copy:
-        try:
-            shutil.copyfileobj(pipe, copy, _BUFFER_BYTES)
-            copy.seek(0)
-        except OSError as error:
-            with suppress(OSError):  # Closing would try again to write the buffer, and hide this error.
-                copy.close()
-            why = f"can't keep a copy in {tempfile.gettempdir()} ({error.strerror}): set TMPDIR to another directory"
-            raise OSError(error.errno, why) from error
-        yield copy
 
 
 def _imports(dump: Dump, *, is_upgraded: bool, is_wanted: _Filter) -> Iterator[Change]:

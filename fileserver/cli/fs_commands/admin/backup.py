@@ -20,6 +20,7 @@ from fileserver.backup.restoring import Backup, ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
+from fileserver.backup.sources import DamagedContent
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail, warn
 from fileserver.cli.fs_commands.connection import administrator, bulk_client
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
@@ -183,6 +184,8 @@ def _output_stream(file: str) -> Iterator[BinaryIO]:
 def restore(context: click.Context, file: str, check: bool, as_json: bool) -> None:
     """Load the backup FILE into a new cluster.
 
+    FILE can also be a directory that backup --into has made, such as DIR/latest.
+
     The files get their versions, dates and attributes back, and their time to live continues. New versions start far
     above those in the backup, so none is used twice. Other clients have to wait until the restore is complete. If it is
     interrupted, run it again. If the cluster lacks any file or kept version of the backup in the end, the exit status
@@ -207,10 +210,12 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
             told_how_far(bar),
             bar.shown(),
             bulk_client(context) as client,
-            nullcontext(sys.stdin.buffer) if file == _DASH else open(file, "rb") as source,
         ):
+            source = sys.stdin.buffer if file == _DASH else Path(file)
             restored = check_backup(source) if check else load(client, source, bar)
     except BadBackup as error:
+        for problem in error.problems if isinstance(error, DamagedContent) and error.problems[1:] else ():
+            warn(problem)
         fail(f"{name} can't be restored: {error}")
     except ClusterTooOld:
         fail(f"{name} has rules, which need cluster version 4: {_UPGRADE}")

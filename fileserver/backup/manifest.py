@@ -1,0 +1,133 @@
+"""The manifest of a backup directory: a text file with everything but the content.
+
+It is a dump in which each content is replaced by a `Record`, which says where that content is::
+
+    quintet manifest 1
+    DUMP 7 1 1
+    FILE 7 128 0 conf/app @1798465345000000 {}
+    sha256:CHECKSUM SIZE MTIME_NS FINGERPRINT files/conf/app
+    END
+    backup NUMBER files COUNT lost COUNT
+    SHA-256 of all earlier lines
+
+Folder markers and kept versions that have no content have an empty line instead of a record.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from hashlib import sha256
+from pathlib import Path
+from typing import BinaryIO, Final, NamedTuple
+
+from fileserver.backup.archive import BadBackup
+from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.names import name_of, path_of
+
+MANIFEST: Final = "manifest"
+FILES: Final = b"files/"
+OTHER: Final = b"other/"
+"""The folder for kept versions, and for files whose paths can't be local paths."""
+_FIRST_WORDS: Final = b"quintet manifest "
+_FIRST_LINE: Final = _FIRST_WORDS + b"1\n"
+_CHECKSUM_LINE_BYTES: Final = 65
+_END_BYTES_MAX: Final = 200
+_find_end: Final = re.compile(rb"\nbackup (\d+) files (\d+) lost (\d+)\n[0-9a-f]{64}\n\Z").search
+_match_record: Final = re.compile(rb"sha256:(.{64}) (\d{1,19}) (-?\d{1,30}) ([^ ]+) ((?:files|other)/.+)").fullmatch
+
+
+class Record(NamedTuple):
+    """Describes the local file with one content."""
+
+    checksum: bytes
+    """Its SHA-256, in hexadecimal."""
+    size: int
+    mtime_ns: int
+    """A local file with another time has been edited, or found to be damaged."""
+    fingerprint: bytes
+    """What the server calls the content; a dash if its release has no fingerprints."""
+    path: bytes
+    """Relative to the backup."""
+
+    def encode(self) -> bytes:
+        """Return the line, without its end."""
+        return b"sha256:%b %d %d %b %b" % (*self[:4], name_of(self.path))
+
+    @classmethod
+    def parse(cls, line: bytes) -> Record:
+        """Return what `encode` was given. Raises BadBackup, also for a path that leads out of the backup."""
+        if match := _match_record(line):
+            checksum, size, mtime_ns, fingerprint, name = match.groups()
+            if 0 not in (path := path_of(name)) and b".." not in path.split(b"/"):
+                return cls(checksum, int(size), int(mtime_ns), fingerprint, path)
+        raise BadBackup("its manifest is malformed")
+
+
+class Summary(NamedTuple):
+    """What decides whether ``--keep`` removes a backup."""
+
+    number: int
+    """Orders the backups of one directory, even if the clock has been set back."""
+    files: int
+    lost: int
+
+
+def write_manifest(file: BinaryIO, pieces: Iterable[bytes | Summary]) -> None:
+    """Write the pieces of a dump and the summary that follows them."""
+    digest = sha256(_FIRST_LINE)
+    file.write(_FIRST_LINE)
+    for piece in pieces:
+        data = piece if isinstance(piece, bytes) else b"backup %d files %d lost %d\n" % piece
+        digest.update(data)
+        file.write(data)
+    file.write(digest.hexdigest().encode() + b"\n")
+
+
+def summary_of(backup: Path) -> Summary | None:
+    """Read the end of a backup's manifest. Return None if that is missing or malformed."""
+    try:
+        with open(backup / MANIFEST, "rb") as file:
+            file.seek(max(file.seek(0, os.SEEK_END) - _END_BYTES_MAX, 0))
+            match = _find_end(file.read())
+    except OSError:
+        return None
+    return Summary(*map(int, match.groups())) if match else None
+
+
+class Manifest:
+    """An open manifest whose checksum is right. Its methods share the file's position."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        """Verify the file. Raises BadBackup."""
+        self._file: Final = file
+        digest, left_bytes = sha256(), file.seek(0, os.SEEK_END) - _CHECKSUM_LINE_BYTES
+        file.seek(0)
+        while left_bytes > 0 and (data := file.read(min(left_bytes, PIECE_BYTES))):
+            digest.update(data)
+            left_bytes -= len(data)
+        self.checksum: Final = digest.hexdigest()
+        if file.read() != self.checksum.encode() + b"\n":
+            raise BadBackup("its manifest is damaged or incomplete")
+        file.seek(0)
+        if file.read(len(_FIRST_LINE)) != _FIRST_LINE:
+            raise BadBackup("it was made by a newer version of this program, which is needed to read it")
+
+    def at_dump(self) -> BinaryIO:
+        """Return the file, positioned at the start of the dump."""
+        self._file.seek(len(_FIRST_LINE))
+        return self._file
+
+    def records(self) -> Iterator[tuple[int, Record]]:
+        """Yield each record after its offset. No other line of a dump or its settings begins like a record."""
+        offset = len(_FIRST_LINE)
+        for line in self.at_dump():
+            if line.startswith(b"sha256:"):
+                yield offset, Record.parse(line[:-2])
+            offset += len(line)
+
+    def record_at(self, offset: int) -> Record:
+        """Read a record again."""
+        self._file.seek(offset)
+        return Record.parse(self._file.readline()[:-2])
