@@ -46,6 +46,7 @@ from fileserver.model.commands import (
     ResumeLease,
     Revert,
     RevertAll,
+    Seal,
     SealStaging,
     SetAttributes,
     SetBucket,
@@ -57,6 +58,7 @@ from fileserver.model.commands import (
     SetUser,
     StageBlob,
     Truncate,
+    Unseal,
     Write,
 )
 from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
@@ -174,6 +176,11 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
         *map(propose, (SetLocks(b"a", 1, b"one", b"s0-5,x7-8"), SetLocks(b"a", 1, b"two", b"c4-5"))),
         *map(propose, (ResumeLease(b"", b"next", 10, b"one", 0), ResumeLease(b"", b"one", 10, b"next", 1))),
         *map(propose, (SetLocks(b"gone", 9, b"two", b"x0-1"), CheckLease(b"one"), SetLease(b"", b"one", 0, False))),
+    ),
+    (
+        write(b"m", b"x" * 4097),
+        *map(propose, (Seal(b"m", -1, b"a", 1), Truncate(b"m", 2, 99))),
+        propose(Unseal(b"m", -1, b"\1" + bytes(11) + b"\2\0\0\0", b"xx")),
     ),
     (_KEEP, together(*map(propose, (Patch(b"a", 1, b"x", 99), Truncate(b"a", 50, 99)))), propose(Revert(b"a", 1))),
     (
