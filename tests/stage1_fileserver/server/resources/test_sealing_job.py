@@ -17,7 +17,7 @@ from tests.stage1_fileserver.store.test_medium_content import SIZE, picture, sea
 
 
 @pytest.fixture
-async def store(nursery: trio.Nursery, autojump_clock: object) -> Store:
+async def store(nursery: trio.Nursery) -> Store:
     """A store in the previous cluster version, whose job tolerates 5 pictures, and 20 that keep changing."""
     store = new_store(cluster_version=3)
 
@@ -48,28 +48,28 @@ async def write_pictures(store: Store, count: int) -> int:
     return store.sealer.next_number - before
 
 
-async def test_a_few_files_stay_loose(store: Store) -> None:
+async def test_a_few_files_stay_loose(store: Store, autojump_clock: object) -> None:
     store.upgrade(4)
     await write_pictures(store, 5)
     await trio.sleep(30)
     assert store.sealable_bytes == 5 * SIZE
 
 
-async def test_old_files_are_sealed_only_after_the_upgrade(store: Store) -> None:
+async def test_old_files_are_sealed_only_after_the_upgrade(store: Store, autojump_clock: object) -> None:
     assert await write_pictures(store, 300) == 0
     store.upgrade(4)
     await trio.sleep(1)
     assert store.sealable_bytes <= 5 * SIZE
 
 
-async def test_files_that_keep_changing_are_sealed_once_they_rest(store: Store) -> None:
+async def test_files_that_keep_changing_are_sealed_once_they_rest(store: Store, autojump_clock: object) -> None:
     store.upgrade(4)
     assert [await write_pictures(store, 15) for _ in range(25)] == [15] + [0] * 24
     await trio.sleep(21)
     assert store.sealable_bytes == 0
 
 
-async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: Store) -> None:
+async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: Store, autojump_clock: object) -> None:
     store.upgrade(4)
     run(store, keep(b"s/"))
     for _ in range(3):
@@ -77,14 +77,16 @@ async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: St
         assert store.sealable_bytes <= 20 * SIZE
 
 
-async def test_copies_share_one_blob(store: Store) -> None:
+async def test_copies_share_one_blob(store: Store, autojump_clock: object) -> None:
     store.upgrade(4)
     run(store, write(b"a", picture(1)), *(copy(b"a", b"%d" % number) for number in range(300)))
     assert await write_pictures(store, 0) == 1
     assert store.sealable_bytes == 0
 
 
-async def test_cut_files_and_versions_release_their_blob_once_it_can_be_read(store: Store) -> None:
+async def test_cut_files_and_versions_release_their_blob_once_it_can_be_read(
+    store: Store, autojump_clock: object
+) -> None:
     store.upgrade(4)
     run(store, keep(b"s/"), write(NAME, picture(1)))
     seal_all(store)
