@@ -81,3 +81,13 @@ def test_a_page_of_old_versions_skips_runs_of_newer_ones() -> None:
     run(store, *[write(b"a", b"x")] * WRITES)
     assert lines_run(lambda: found.extend(filter(None, readable_versions(store, b"a", 3)))) < 10 * WRITES
     assert [each.file.version for each in found] == [2, 1]
+
+
+def test_purging_a_prefix_hides_empty_versions_and_spares_other_files() -> None:
+    store = new_store()
+    run(store, write(b"b", b"other"))
+    run(store, write(b"a", b""), write(b"a2", b"x"))
+    run(store, write(b"a", b"new"), write(b"a2", b"y"))
+    run(store, propose(Purge(b"a", is_prefix=True)))
+    assert store.is_purged(b"a", 2)
+    assert [store.history.content(version) for version in (1, 3, 4)] == [b"other", None, b"new"]
