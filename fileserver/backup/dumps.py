@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO, Final
@@ -12,7 +13,7 @@ from fileserver.client.errors import BadRequestError, UnsupportedError
 from fileserver.client.local_file import COLLECTED_BYTES_MAX
 from fileserver.client.session import Download, expect, run
 from fileserver.model import queries
-from fileserver.model.answers import DumpHead, FilePage, LostFile
+from fileserver.model.answers import FINGERPRINT_BYTES, DumpHead, FilePage, Fingerprints, LostFile
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
@@ -36,12 +37,18 @@ class Dump:
         """The files so far that are left out because no server could read them. The head counts them."""
         self.lost_versions: Final[list[Name]] = []
         """The kept versions so far that no server could read, with their details."""
+        self.fingerprints: Final = deque[bytes]()
+        """One for each file, if the query asks for them and the server's release has them. The caller removes them."""
         self._items: Final = items
         self._left_bytes = 0
 
     def pages(self) -> Iterator[FilePage]:
         """Yield the files in order of name. A large one has a page of its own, without its content; see `pieces`."""
         while not isinstance(item := next(self._items), End):
+            if isinstance(item, Fingerprints):
+                starts = range(0, len(item.packed), FINGERPRINT_BYTES)
+                self.fingerprints.extend([item.packed[at : at + FINGERPRINT_BYTES] for at in starts])
+                continue
             if isinstance(item, LostFile):
                 (self.lost_versions if SEPARATOR in item.name else self.lost).append(item.name)
                 continue
@@ -117,11 +124,11 @@ def _download(client: Client, query: queries.Dump) -> Download:
         return run(client.session.download(query))
     except UnsupportedError:
         if query.with_kept:
-            return _download(client, replace(query, with_kept=False, with_origins=False))
+            return _download(client, replace(query, with_kept=False, with_origins=False, known=None))
         if query.skips_lost:
             return _download(client, replace(query, skips_lost=False))
         return run(client.session.download(replace(query, with_details=False)))  # No file has a date or attributes yet.
     except BadRequestError:
         if query.with_origins:  # Release 0.4.0 finds one field too many.
-            return _download(client, replace(query, with_origins=False))
+            return _download(client, replace(query, with_origins=False, known=None))
         raise

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
@@ -31,7 +32,7 @@ def new_file(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
         if isinstance(error, OSError) and error.filename == str(temporary):
             error.filename = str(path)
         raise
-    _flush_directory(path.parent)
+    flush_directory(path.parent)
 
 
 def _open_privately(path: str, flags: int) -> int:
@@ -43,11 +44,13 @@ def _check_free(path: Path, replace: bool) -> None:
         raise FileExistsError(f"{path} exists already" if os.path.isfile(path) else f"{path} isn't a regular file")
 
 
-def _flush_directory(path: Path) -> None:
-    """Make the new name permanent, on file systems that support it."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+def flush_directory(path: Path | str, dir_fd: int | None = None) -> None:
+    """Make new names permanent, on file systems that support it."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY, dir_fd=dir_fd)
     try:
-        with suppress(OSError):
-            os.fsync(descriptor)
+        os.fsync(descriptor)
+    except OSError as error:
+        if error.errno in (errno.EIO, errno.ENOSPC, errno.EDQUOT):
+            raise
     finally:
         os.close(descriptor)

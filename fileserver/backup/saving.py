@@ -14,6 +14,7 @@ from fileserver.model.contents import loaded_pieces
 from fileserver.model.settings import ClusterSettings
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 
+EVERYTHING: Final = queries.Dump(with_settings=True, with_kept=True, with_origins=True)
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
 
@@ -26,7 +27,7 @@ def save(client: Client, file: BinaryIO, progress: Progress, *, is_stream: bool 
     attempts_left = 1 if is_stream else ATTEMPTS
     while True:
         try:
-            with dump_of(client, queries.Dump(with_settings=True, with_kept=True, with_origins=True)) as dump:
+            with dump_of(client, EVERYTHING) as dump:
                 progress.start(dump.head.files)
                 _write(dump, file, progress)
         except Interrupted:

@@ -220,6 +220,16 @@ class DumpHead:
     """Whether the files come with their identities and the dates of their renames."""
 
 
+FINGERPRINT_BYTES: Final = 16
+
+
+@value
+class Fingerprints:
+    """Identifies the content of each of the next files of a dump (:mod:`fileserver.server.service.fingerprints`)."""
+
+    packed: bytes
+
+
 @value
 class LostFile:
     """A file of a dump whose content neither the disk nor another server has supplied."""
@@ -260,5 +270,7 @@ class FoundInstant:
     unknown: Unknown | None = None
 
 
-StreamItem: TypeAlias = FilePage | DumpHead | LostFile | EventPage | VersionPage | RulePage | FoundInstant
+StreamItem: TypeAlias = (
+    FilePage | DumpHead | Fingerprints | LostFile | EventPage | VersionPage | RulePage | FoundInstant
+)
 """The answer to a stream is a sequence of these."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import At, Partly
@@ -257,6 +257,12 @@ class Dump:
     """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.tables.kept.dump_view`)."""
     with_origins: bool = False
     """Whether to include identities and the dates of renames, which happens from cluster version 4 on."""
+    known: bytes | None = None
+    """The sorted `Fingerprints` of the content that the client has. Such files come empty. None for no fingerprints."""
+
+
+KNOWN_BYTES_MAX: Final = 32 << 20
+"""The limit of `Dump.known`: two million files."""
 
 
 @value

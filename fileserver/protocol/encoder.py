@@ -110,9 +110,9 @@ def _encode(request: Any, once: RequestId | None) -> list[bytes]:
     elif type(request) is ListVersions and request.limit is None and request.before != VERSION_MAX:
         request = replace(request, limit=VERSION_MAX)
     rule = _rule_for(request)
-    if not rule.content_attribute:
-        return [_line(rule, request, once, 0)]
-    pieces = loaded_pieces(getattr(request, rule.content_attribute))
+    if not rule.content_attribute or (content := getattr(request, rule.content_attribute)) is None:
+        return [_line(rule, request, once, None)]
+    pieces = loaded_pieces(content)
     size_bytes = sum(map(len, pieces))
     pieces = (_line(rule, request, once, size_bytes), *pieces, b"\r\n")
     return [b"".join(pieces)] if size_bytes <= _JOINED_BYTES_MAX else [*pieces]
@@ -127,7 +127,7 @@ def _rule_for(request: object) -> Rule:
     raise ValueError(f"the line protocol has no form for this {type(request).__name__}")
 
 
-def _line(rule: Rule, request: Any, once: RequestId | None, content_bytes: int) -> bytes:
+def _line(rule: Rule, request: Any, once: RequestId | None, content_bytes: int | None) -> bytes:
     words: list[bytes] = []
     number = len(rule.fields)
     for name, parse, encode, default in reversed(rule.fields):

@@ -8,6 +8,7 @@ docs/protocol.md describes the requests, except for these, which are only for ``
   ``LOST <name>`` for an unreadable one. If ``<settings>`` is 1, it includes users and quotas.
 * ``salvage-all`` adds rules and kept versions, and ``import-version`` loads these. If ``<origins>`` is 1, the ``DUMP``
   line may end in `` 1``. Files then have ``#<origin>``, numbers with commas between, which ``attributes`` takes back.
+  With content, a line ``FINGERPRINTS`` precedes each group of files, and those that the content lists come empty.
 * ``version``, ``all-versions``, ``mark-deleted``, ``delete-version`` and ``lifecycle`` serve S3's versioning.
 * ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
 * ``tag`` and ``check-tags`` replace and check the tags of a version.
@@ -143,7 +144,9 @@ class Rule:
         self.content_attribute: Final = next((name for name, field in fields.items() if field is NUMBYTES), "")
         """Empty if no content follows the line."""
         self.has_file_content: Final = bool(self.content_attribute) and content_bytes_max is None
-        self._numbytes_at = placeholders.index("<numbytes>") + 1 if self.content_attribute else 0
+        self._numbytes_at = [*fields].index(self.content_attribute) + 1 if self.content_attribute else 0
+        self.words_before_content: Final = self._numbytes_at if self._numbytes_at > self.required else 0
+        """If the content is optional, only a line with more words than this has any."""
         self._content_bytes_max = content_bytes_max
         self._has_size_max = "size_max" in attributes
         self._is_command = kind in DECLARATIONS
@@ -186,7 +189,7 @@ class Rule:
         """Return the request that consists of a parsed line and its content."""
         if self.content_attribute == "content":
             values["content"] = content
-        elif self.content_attribute:
+        elif self.content_attribute in values:
             values[self.content_attribute] = bytes_of(content)
         if not self._is_command:
             return self.kind(**values)  # type: ignore[no-any-return]
@@ -350,7 +353,8 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, identity=IDENTITY, lease=LEASE, content=NUMBYTES, content_bytes_max=SPANS_BYTES_MAX, once=True),
     Rule("locks <lease> <identity>", queries.ListLocks, lease=LEASE, identity=IDENTITY),
 
-    Rule("salvage-all [<origins>]", queries.Dump, with_origins=SWITCH,
+    Rule("salvage-all [<origins> [<numbytes>]]", queries.Dump,
+         with_origins=SWITCH, known=NUMBYTES, content_bytes_max=queries.KNOWN_BYTES_MAX,
          fixed={"prefix": b"", "with_settings": True, "with_details": True, "skips_lost": True, "with_kept": True}),
     Rule("import-version <name> <version> <details> <numbytes>", commands.ImportVersion,
          name=NAME, version=VERSION, details=WORD, content=NUMBYTES, flags=True),

@@ -236,7 +236,7 @@ class RequestParser(InputBuffer):
                 return BadRequest("empty line; try help", False)
         try:
             prefix, rule = find_rule(words)
-            if rule.content_attribute:
+            if rule.content_attribute and words[rule.words_before_content :]:
                 return self._begin_content(prefix, rule, words)
             return rule.build(rule.parse(prefix, words, self._max_file_bytes))
         except LineError as error:

@@ -22,6 +22,7 @@ from fileserver.model.answers import (
     Excerpt,
     FilePage,
     Files,
+    Fingerprints,
     FoundInstant,
     FoundVersion,
     Key,
@@ -254,8 +255,10 @@ def encode_stream(
             case DumpHead():
                 encode_files = partial(encode_files, with_origins=item.has_origins)
                 yield encode_dump_head(item)
-            case LostFile():
-                yield (encode_lost_file(item.name),)
+            case LostFile() | Fingerprints():
+                yield (
+                    encode_lost_file(item.name) if isinstance(item, LostFile) else b"FINGERPRINTS %b\r\n" % item.packed,
+                )
             case FilePage() if isinstance(query, Dump):
                 is_checking = query.skips_lost and not item.files
                 yield (CHECKING,) if is_checking else encode_files(item)

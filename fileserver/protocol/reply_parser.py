@@ -9,7 +9,7 @@ reply                                 items
 an error                              an `Error`; `AbortedAt` if it names the file at which a transaction was refused
 ``LIST``, ``DIR``, ``LOG``            a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
 ``VERSIONS``, ``RULES``               a `VersionPage` or `RulePage` in the same way
-``DUMP``                              `DumpHead`, `FilePage` and `LostFile` items, and `End`; an error may cut it short
+``DUMP``                              `DumpHead`; `Fingerprints`, `FilePage` and `LostFile` items; `End` or an error
 ``EVENT``, ``CHANGE``                 an `EventPage` with one event
 ``COMMIT``                            an `EventPage` with one commit and no event
 any other                             its answer
@@ -40,6 +40,7 @@ from fileserver.model.answers import (
     EventPage,
     Excerpt,
     FilePage,
+    Fingerprints,
     FoundInstant,
     FoundVersion,
     Key,
@@ -221,6 +222,9 @@ def _dump(buffer: ReplyBuffer, line: bytes) -> _Steps[Item]:
             yield (yield from _with_content(buffer, _FILE, _FILE.fields(line)))
         elif line.startswith(b"LOST "):
             yield LostFile(*_LOST.fields(line))
+        elif line.startswith(b"FINGERPRINTS "):
+            yield Fingerprints(*_FINGERPRINTS.fields(line))
+            continue
         elif line == b"CHECKING":
             yield FilePage([], 0)
             continue
@@ -475,6 +479,7 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
 }
 _SIZED: Final = _Form(rb"\w+ <size>")
 _DUMP: Final = _Form(b"DUMP <n> <n>[ (1)]")
+_FINGERPRINTS: Final = _Form(b"FINGERPRINTS <word>")
 _LOST: Final = _Form(b"LOST <word>")
 _FILE: Final = _Form(
     b"FILE <n> <size> <n> <word>[ <n>][ #<origin>][ @<n> <json>]",

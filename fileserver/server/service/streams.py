@@ -18,7 +18,7 @@ from typing import Final, TypeAlias, assert_never
 
 import attrs
 
-from fileserver.model.answers import DumpHead, EventPage, FilePage, LostFile, StreamItem
+from fileserver.model.answers import DumpHead, EventPage, FilePage, Fingerprints, LostFile, StreamItem
 from fileserver.model.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, NotApplied, Reason
 from fileserver.model.files import File, Name
@@ -38,6 +38,7 @@ from fileserver.model.versions import VERSION_4
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
+from fileserver.server.service.fingerprints import KnownContent, fingerprints_of
 from fileserver.server.service.kept_streams import KeptStreams, Pages
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST, Scheduler
@@ -54,6 +55,8 @@ SAVED_BYTES_MAX: Final = 1 << 30
 """How much memory all dumps together may take for old content."""
 _HALF_PAGE_ITEMS: Final = PAGE_ITEMS // 2
 """An event, or a file with its content, takes about twice as long as a listed file."""
+_COMPARED_BYTES: Final = 32 * PAGE_BYTES
+"""How much content a dump takes from its view at a time, if the client may have most of it."""
 _DETAILS_COST: Final = 4
 """How many times as long a file takes in JSON."""
 _METADATA_BYTES_PER_COST: Final = 100
@@ -235,16 +238,27 @@ class Streams:
         try:
             count = sum(map(store.count, prefixes)) + settings.rows
             yield DumpHead(store.version, count, settings.encode() if query.with_settings else b"", has_origins)
-            while view in self._dumps and (
-                files := view.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES) or kept.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES)
-            ):
+            known = None if query.known is None else KnownContent(query.known)
+            limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
+            while view in self._dumps and (files := view.next_slice(*limits) or kept.next_slice(*limits)):
                 caller.account.cost += 2 * ITEM_COST * len(files)
+                if known is not None:
+                    yield from self._with_fingerprints(caller, query, FilePage(files, clock_us), known)
+                    continue
                 readable = (yield from self._without_lost(caller, files)) if query.skips_lost else files
                 yield from self._pages(caller, query, FilePage(readable, clock_us))
             if view not in self._dumps:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
         finally:
             self._end_dump(view)
+
+    def _with_fingerprints(self, caller: Caller, query: Dump, page: FilePage, known: KnownContent) -> Stream:
+        """Yield files after their fingerprints. Content that the client has is neither read nor sent."""
+        fingerprints = yield from fingerprints_of(page.files)
+        for files in known.emptied(page.files, fingerprints, PAGE_BYTES):
+            if readable := (yield from self._without_lost(caller, files)):
+                yield Fingerprints(b"".join([fingerprints[name] for name, _ in readable]))
+                yield from self._pages(caller, query, FilePage(readable, page.clock_us))
 
     def _without_lost(
         self, caller: Caller, files: list[tuple[Name, File]]

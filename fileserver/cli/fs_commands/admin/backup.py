@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
@@ -20,6 +20,7 @@ from fileserver.backup.restoring import Backup, ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
+from fileserver.backup.series import locked_series
 from fileserver.backup.sources import DamagedContent
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail, warn
 from fileserver.cli.fs_commands.connection import administrator, bulk_client
@@ -35,6 +36,9 @@ from fileserver.model.settings import ClusterSettings
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 from raftnode.network.tls.files import TlsFiles
 
+if TYPE_CHECKING:
+    import rich.progress
+
 _UPGRADE: Final = "start all servers of the cluster, with release 0.5.0 or later"
 _DASH: Final = "-"
 _STANDARD_OUTPUT: Final = (_DASH, "/dev/stdout", "/dev/fd/1")
@@ -43,22 +47,21 @@ _SHOWN_BYTES: Final = 1 << 20
 """The bar moves after this many files or bytes."""
 
 
+def _rich_bar(what: str) -> rich.progress.Progress:
+    from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
+    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn  # noqa: PLC0415
+
+    columns = TextColumn("{task.description}"), BarColumn(), TextColumn("{task.fields[done]}"), TimeRemainingColumn()
+    bars = Progress(*columns, console=Console(stderr=True), transient=True)
+    bars.add_task(what, total=None, done="")
+    return bars
+
+
 class Bar:
     """A progress bar on standard error, if that is a terminal."""
 
     def __init__(self, what: str) -> None:
-        from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
-        from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn  # noqa: PLC0415
-
-        columns = (
-            TextColumn("{task.description}"),
-            BarColumn(),
-            TextColumn("{task.fields[done]}"),
-            TimeRemainingColumn(),
-        )
-        self._bars: Final = Progress(*columns, console=Console(stderr=True), transient=True)
-        self._bars.disable = not self._bars.console.is_terminal
-        self._task: Final = self._bars.add_task(what, total=None, done="")
+        self._bars: Final = _rich_bar(what) if is_terminal(sys.stderr) else None
         self.files = 0
         self.size_bytes = 0
         self.expected = 0
@@ -73,10 +76,10 @@ class Bar:
         """Count a file."""
         self.files += 1
         self.size_bytes += size_bytes
-        if self.files >= self._next_files or self.size_bytes >= self._next_bytes:
+        if self._bars and (self.files >= self._next_files or self.size_bytes >= self._next_bytes):
             self._next_files, self._next_bytes = self.files + _SHOWN_FILES, self.size_bytes + _SHOWN_BYTES
             done = f"{self.files:,} of {self.expected:,} files, {self.size_bytes / 1e6:,.0f} MB"
-            self._bars.update(self._task, total=self.expected, completed=self.files, done=done)
+            self._bars.update(self._bars.task_ids[0], total=self.expected, completed=self.files, done=done)
 
     @contextmanager
     def shown(self) -> Iterator[None]:
@@ -84,7 +87,7 @@ class Bar:
         if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
             signal.signal(signal.SIGINT, signal.default_int_handler)
         try:
-            with ended_as_by_interrupt(), self._bars:
+            with ended_as_by_interrupt(), self._bars or nullcontext():
                 yield
         except KeyboardInterrupt:
             signal.signal(signal.SIGINT, signal.SIG_DFL)
@@ -92,11 +95,15 @@ class Bar:
 
 
 @click.command()
-@click.argument("file", type=PathOption(allow_dash=True))
+@click.argument("file", type=PathOption(allow_dash=True), required=False)
+@click.option("--into", type=PathOption(path_type=Path), metavar="DIR", help="Make a new directory in DIR, not a FILE.")
+@click.option(
+    "--keep", type=click.IntRange(min=1), metavar="N", help="Then remove all but the newest N backups in DIR."
+)
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
 @click.pass_context
-def backup(context: click.Context, file: str, overwrite: bool) -> None:
-    """Save all files, users and quotas of the cluster to FILE.
+def backup(context: click.Context, file: str | None, into: Path | None, keep: int | None, overwrite: bool) -> None:
+    """Save all files, users and quotas of the cluster to FILE, or into DIR.
 
     The cluster keeps running. The backup has everything as it was at one moment, with versions, dates,
     attributes and expiry. If the cluster has users, only an admin of all files can make one.
@@ -104,7 +111,17 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
     Files whose content is lost on all running servers are named and left out. The exit status is then 5.
 
     FILE can be a pipe, or - for standard output. The summary then goes to standard error.
+
+    With --into, the backup is a directory of plain files, and DIR/latest points to it. Content that the previous backup
+    has is hard-linked, and isn't transferred.
     """
+    if into is not None:
+        if file is not None or overwrite:
+            raise click.UsageError("--into always makes a new directory, so it takes neither FILE nor --overwrite")
+        _back_up_into(context, into, keep)
+        return
+    if file is None or keep:
+        raise click.UsageError("--keep needs --into DIR" if keep else "Missing argument 'FILE', or --into DIR.")
     is_stream = file in _STANDARD_OUTPUT or Path(file).is_fifo()
     if file in _STANDARD_OUTPUT and is_terminal(sys.stdout):
         fail("a backup isn't text: redirect the output with > FILE, or into a pipe")
@@ -128,12 +145,31 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
         if file in _STANDARD_OUTPUT:
             discard_output()
         fail(f"{name}: {error.strerror}", EXIT_UNWRITABLE)
-    settings = ClusterSettings.parse(head.settings)
-    files = head.files - settings.rows - len(dump.lost)
-    size = f"{_count(files, 'file')} ({bar.size_bytes:,} bytes){_counted(settings)}"
     summary = sys.stderr if is_stream else sys.stdout
-    print(one_line(f"{name}: {size} at version {head.version}", summary), file=summary)
+    print(one_line(f"{name}: {_described(dump, bar)}", summary), file=summary)
     _fail_if_lost([*dump.lost, *dump.lost_versions], "saved")
+
+
+def _back_up_into(context: click.Context, directory: Path, keep: int | None) -> None:
+    administrator(context)
+    bar = Bar("saving")
+    try:
+        with locked_series(directory, warn) as series:
+            with explained_errors(), bar.shown(), bulk_client(context) as client:
+                saved = series.add(client, bar)
+            summary = f"{saved.path}: {_described(saved.dump, bar)}; {saved.fetched_bytes:,} bytes are new"
+            print(one_line(summary, sys.stdout), flush=True)
+            if keep:
+                series.prune(keep)
+    except OSError as error:
+        fail(f"{directory}: {error.strerror}", EXIT_UNWRITABLE)
+    _fail_if_lost([*saved.dump.lost, *saved.dump.lost_versions], "saved")
+
+
+def _described(dump: Dump, bar: Bar) -> str:
+    settings = ClusterSettings.parse(dump.head.settings)
+    files = dump.head.files - settings.rows - len(dump.lost)
+    return f"{_count(files, 'file')} ({bar.size_bytes:,} bytes){_counted(settings)} at version {dump.head.version}"
 
 
 def _keep_if_it_has_more(earlier: Path, dump: Dump) -> None:

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.answers import FilePage, Fingerprints
 from fileserver.model.commands import Delete, Write
 from fileserver.model.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Busy, NotApplied, Reason
+from fileserver.model.queries import Dump
+from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.replies import encode_error
+from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
 from tests.support.fake_backend import SECOND_US, Client, ManualBackend, Server
@@ -178,3 +182,21 @@ def test_a_timeout_is_counted_and_fails_the_requests_behind_it(client: Client, r
     client.backend.tick(timeout)
     assert client.takes_all() == encode_error(timeout) + 2 * encode_error(NotApplied(Reason.EARLIER_TIMEOUT))
     assert client.service.failures == {NotApplied: 3}
+
+
+@pytest.mark.parametrize("others", [0, 20_000])
+def test_a_dump_leaves_out_the_content_that_the_client_has(client: Client, others: int) -> None:
+    def dump(known: bytes) -> tuple[bytes, dict[bytes, object]]:
+        query = Dump(with_settings=True, with_details=True, skips_lost=True, with_kept=True, known=known)
+        parser = ReplyParser()
+        parser.feed(client.asks(b"".join(encode_request(query))))
+        items = [*iter(parser.next_item, None)]
+        contents = {name: file.content for it in items if isinstance(it, FilePage) for name, file in it.files}
+        return b"".join(it.packed for it in items if isinstance(it, Fingerprints)), contents
+
+    client.asks(b"write a 1\r\nx\r\nwrite b 1\r\ny\r\n")
+    packed, contents = dump(b"")
+    assert contents == {b"a": b"x", b"b": b"y"}
+    client.asks(b"rename a c\r\npatch b 0 1\r\nz\r\n")
+    known = [packed[:16], packed[16:], *(b"%c%015d" % (43 + number % 80, number) for number in range(others))]
+    assert dump(b"".join(sorted(known)))[1] == {b"b": b"z", b"c": b""}

@@ -177,9 +177,9 @@ def _forms(usage: str) -> Iterator[str]:
     if command.endswith(("-user", "-key", "-as")):
         names[0] = "user"
     fields = ["{%s}" % (name if name in _FIELDS else "other") for name in names]
-    content = "{{{}}}\r\n".format(_CONTENTS.get(command, "content")) if "numbytes" in names else ""
+    content = "{{{}}}\r\n".format(_CONTENTS.get(command, "content"))
     for count in range(sum(not word.startswith("[") for word in words), len(words) + 1):
-        yield " ".join([command, *fields[:count]]) + "\r\n" + content
+        yield " ".join([command, *fields[:count]]) + "\r\n" + (content if "numbytes" in names[:count] else "")
 
 
 def grammar(server: Mapping[str, Any]) -> Grammar:

@@ -1,0 +1,173 @@
+"""Write a dump into an empty directory, as plain files and a manifest.
+
+Files are only ever created exclusively or linked. So nothing writes to content that an earlier backup shares, and the
+file system itself says which paths it can't have, be it for their length, their case or their characters.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from hashlib import sha256
+from itertools import chain
+from typing import Final
+
+from fileserver.backup.dumps import Dump, Interrupted
+from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Record, Summary, write_manifest
+from fileserver.backup.new_file import flush_directory
+from fileserver.backup.previous import Previous
+from fileserver.backup.progress import Progress
+from fileserver.backup.sources import DamagedContent
+from fileserver.client.sync.file_systems import FileSystems, flush_whole
+from fileserver.client.sync.paths import ancestors_of, is_plain, parent_of
+from fileserver.model.answers import FilePage
+from fileserver.model.contents import loaded_pieces
+from fileserver.model.files import File, Name
+from fileserver.model.names import path_of
+from fileserver.model.settings import ClusterSettings
+from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
+from fileserver.store.tables.kept.dump_view import SEPARATOR
+
+_BAD_PATH: Final = frozenset(
+    (errno.EEXIST, errno.EISDIR, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EILSEQ, errno.ENOENT)
+)
+_OTHERS_PER_FOLDER: Final = 1000
+_CHANGED: Final = "the previous backup was changed or removed while this one was made"
+
+
+class _BadPathError(OSError):
+    """The file system can't have a path. No content has been read yet."""
+
+
+class TreeWriter:
+    """Writes one backup."""
+
+    def __init__(self, descriptor: int, dump: Dump, previous: Previous | None, progress: Progress) -> None:
+        self.dump: Final = dump
+        self.fetched_bytes = 0
+        self.copied = 0
+        """How many unchanged files couldn't be linked."""
+        self.displaced = 0
+        """How many current files aren't at their paths."""
+        self._top: Final = descriptor
+        self._previous: Final = previous
+        self._progress: Final = progress
+        self._flushes_each: Final = not FileSystems().can_flush_whole(os.fstat(descriptor).st_dev)
+        self._last_folder = b""
+        self._others = 0
+
+    def write(self, number: int) -> None:
+        """Write and flush everything. Raises OSError and ClientError."""
+        self._make_folder(FILES)
+        with open(self._create(MANIFEST.encode()), "wb") as file:
+            write_manifest(file, self._manifest(number))
+            file.flush()
+            os.fsync(file.fileno())
+        if self._flushes_each:
+            for folder, *_ in os.fwalk(dir_fd=self._top):
+                flush_directory(folder, self._top)
+        else:
+            flush_whole(self._top)
+
+    def _manifest(self, number: int) -> Iterator[bytes | Summary]:
+        dump = self.dump
+        yield from encode_dump_head(dump.head)
+        for page in dump.pages():
+            files = []
+            for name, file in page.files:
+                record = self._save(name, file)
+                self._progress.add(record.size if record else 0)
+                line = record.encode() if record else b""
+                files.append((name, File(*file[:2], len(line), line, *file[4:])))
+            encoded = encode_dumped_files(FilePage(files, 0), with_details=True, with_origins=dump.head.has_origins)
+            yield from loaded_pieces(tuple(encoded))
+        lost = *dump.lost, *dump.lost_versions
+        yield from map(encode_lost_file, lost)
+        yield END
+        rows = ClusterSettings.parse(dump.head.settings).rows
+        yield Summary(number, dump.head.files - rows - len(dump.lost), len(lost))
+
+    def _save(self, name: Name, file: File) -> Record | None:
+        """Save a file's content at its path if possible, and otherwise under a number."""
+        fingerprint = self.dump.fingerprints.popleft() if self.dump.fingerprints else b"-"
+        old = self._previous.find(fingerprint) if self._previous else None
+        is_empty = not (old or file.size)
+        if SEPARATOR not in name:
+            try:
+                if is_plain(path := FILES + path_of(name)):
+                    if not path.endswith(b"/"):
+                        return self._save_at(path, file, fingerprint, old)
+                    if is_empty:
+                        self._make_folder(path)
+                        return None
+            except _BadPathError:
+                pass
+            self.displaced += 1
+        if is_empty:
+            return None
+        self._others += 1
+        path = b"%b%d/%d" % (OTHER, self._others // _OTHERS_PER_FOLDER, self._others)
+        return self._save_at(path, file, fingerprint, old)
+
+    def _save_at(self, path: bytes, file: File, fingerprint: bytes, old: Record | None) -> Record:
+        if (folder := parent_of(path)) != self._last_folder:
+            self._make_folder(folder)
+        if old is None or self._previous is None:
+            record = self._write(path, file, fingerprint, chain(loaded_pieces(file.content), self.dump.pieces()))
+            self.fetched_bytes += record.size
+            return record
+        source = self._previous.source
+        if not self._previous.is_intact(old):
+            raise Interrupted(_CHANGED)
+        try:
+            os.link(old.path, path, src_dir_fd=source.descriptor, dst_dir_fd=self._top, follow_symlinks=False)
+        except OSError:  # File systems refuse links with many different errors. Any other problem stops the copy too.
+            try:
+                record = self._write(path, file, fingerprint, source.pieces(old))
+            except DamagedContent as error:
+                with suppress(DamagedContent):
+                    source.verify()  # Mark all damage, so that one more attempt is enough.
+                raise Interrupted(f"in the previous backup, {error}") from error
+            self.copied += 1
+            return record
+        return old if path == old.path else old._replace(path=path)
+
+    def _write(self, path: bytes, file: File, fingerprint: bytes, pieces: Iterable[bytes]) -> Record:
+        digest, descriptor = sha256(), self._create(path)
+        try:
+            for piece in pieces:
+                digest.update(piece)
+                written = 0
+                while written < len(piece):
+                    written += os.write(descriptor, piece[written:])
+            if file.modified_us:
+                with suppress(PermissionError):  # Some network file systems give all files to one owner.
+                    os.utime(descriptor, ns=(file.modified_us * 1000,) * 2)
+            if self._flushes_each:
+                os.fsync(descriptor)
+            found = os.fstat(descriptor)  # The file system may have rounded the time.
+        finally:
+            os.close(descriptor)
+        return Record(digest.hexdigest().encode(), found.st_size, found.st_mtime_ns, fingerprint, path)
+
+    def _create(self, path: bytes) -> int:
+        try:
+            return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=self._top)
+        except OSError as error:
+            raise _classified(error) from None
+
+    def _make_folder(self, folder: bytes) -> None:
+        try:
+            for each in reversed([folder, *ancestors_of(folder)]):
+                if not self._last_folder.startswith(each):
+                    with suppress(FileExistsError):
+                        os.mkdir(each, 0o700, dir_fd=self._top)
+        except OSError as error:
+            raise _classified(error) from None
+        self._last_folder = folder
+
+
+def _classified(error: OSError) -> OSError:
+    return _BadPathError(error.errno, error.strerror) if error.errno in _BAD_PATH else error

@@ -1,0 +1,48 @@
+"""``bin/fs backup --into`` and ``restore`` of its directories, with standalone servers."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from fileserver.backup.series import locked_series
+from tests.support.programs import Run, invoke, one_line
+from tests.support.standalone import standalone_server
+
+LARGE = os.urandom(300_000)
+
+
+def test_backups_share_content_and_can_be_opened_and_restored(fs: Run, tmp_path: Path) -> None:
+    fs("write", "docs/large", content=LARGE)
+    fs("write", "docs/small", "red")
+    assert fs("backup", "--into", str(tmp_path)).returncode == 0
+    first = (tmp_path / "latest").resolve()
+    fs("write", "docs/small", "green")
+    done = fs("backup", "--into", str(tmp_path), "--keep", "2")
+    assert (done.returncode, done.stderr, done.stdout.endswith(b"; 5 bytes are new\n")) == (0, b"", True)
+    assert (first / "files/docs/small").read_text() == "red"
+    assert (first / "files/docs/large").samefile(tmp_path / "latest/files/docs/large")
+    shutil.rmtree(first)
+    with standalone_server() as new:
+        assert invoke("fs", "--servers", str(new), "restore", str(tmp_path / "latest")).returncode == 0
+        assert invoke("fs", "--servers", str(new), "read", "docs/large").stdout == LARGE
+    assert "DIR/latest" in one_line(fs("restore", "--check", str(tmp_path)))
+    assert "this is one backup" in one_line(fs("backup", "--into", str(tmp_path / "latest")))
+    shutil.rmtree(tmp_path / "latest/files/docs")
+    done = fs("restore", "--check", str(tmp_path / "latest"))
+    assert (done.returncode, b"files/docs/large" in done.stderr, b"files/docs/small" in done.stderr) == (2, True, True)
+
+
+def test_a_second_job_is_refused(fs: Run, tmp_path: Path) -> None:
+    with locked_series(tmp_path, print):
+        assert "another backup" in one_line(fs("backup", "--into", str(tmp_path)))
+    assert not [*tmp_path.iterdir()]
+
+
+@pytest.mark.parametrize("words", ["", "X --into X", "X --keep 1", "--into X --keep 0", "--into X --overwrite"])
+def test_options_that_do_not_fit_are_refused(fs: Run, tmp_path: Path, words: str) -> None:
+    assert fs("backup", *words.replace("X", str(tmp_path / "x")).split()).returncode == 2
+    assert not [*tmp_path.iterdir()]
