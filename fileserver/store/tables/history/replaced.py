@@ -14,7 +14,7 @@ from copy import copy
 from functools import lru_cache
 from itertools import chain, repeat
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import attrs
 import cbor2
@@ -141,7 +141,7 @@ class ReplacedTable:
     def release(self, start: int, end: int) -> None:
         """Free the content and attributes of the changes from ``start`` to before ``end``."""
         part = slice(start - self.first_change, end - self.first_change)
-        contents = self._contents[part]
+        contents: list[Any] = self._contents[part]
         self.size_bytes -= sum(map(size_of if tuple in map(type, contents) else len, filter(None, contents)))
         self._contents[part] = [None] * (end - start)
         if self._attributes:
