@@ -50,6 +50,8 @@ class Load:
     """How often a client sends a few requests in a row."""
     big: float
     """The fraction of changes whose content is too large for one log entry."""
+    medium: float = 0.0
+    """The fraction of changes whose content is large enough for the leader to seal it later."""
     greedy: float = 0.0
     """How often a client sends enough writes in a row to be throttled."""
     lists: float = 0.0
@@ -98,7 +100,7 @@ class Load:
     @property
     def has_large_state(self) -> bool:
         """Whether there are large files, or many."""
-        return bool(self.big or self.initial_files)
+        return bool(self.big or self.medium or self.initial_files)
 
     @classmethod
     def draw(cls, rng: Random) -> Load:

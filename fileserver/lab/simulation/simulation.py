@@ -36,7 +36,7 @@ from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.blobs import BLOCK_BYTES
-from fileserver.server.resources import compactor
+from fileserver.server.resources import compactor, sealing
 from fileserver.server.service import staging
 from fileserver.store.commands import changes, compaction
 from fileserver.store.tables import purges, staging_table
@@ -126,6 +126,8 @@ class Simulation:
             patch.multiple(compaction, WASTE_BYTES_MIN=1000, WINDOW_BYTES=WINDOW_BYTES),
             patch.object(compactor, "WINDOW_BYTES", WINDOW_BYTES),
             patch.object(version_table, "RECORDS_MAX", 3),
+            patch.object(changes, "LOOSE_PARTS_BYTES_MAX", 0 if self.environment.load.medium else 1 << 30),
+            patch.object(sealing, "LOOKS_UNCHANGED", 10),
             patch.object(purges, "STEP_COST", 100),
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
             # The model knows all gaps exactly.

@@ -14,6 +14,7 @@ passes an interface, and leaves the code on both sides alone:
 * ``folders``: copying, renaming, listings, dates, attributes and replaced content; most of these patch the product
 * ``proposals``: the scheduler, uploads, batches, and the store's fast path and transactions; these patch the product
 * ``blobs``: saving, caching, removing and repairing large content; most of these patch the product
+* ``sealing``: moving content of medium size into blobs and back; these patch the product
 * ``mounts``: names, writes, caches and locks of a mount; these patch the product
 * ``replies``: what clients are answered, and the server's clock
 

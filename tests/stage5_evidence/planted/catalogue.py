@@ -27,6 +27,7 @@ from tests.stage5_evidence.planted import (
     permissions,
     proposals,
     replies,
+    sealing,
     uploads,
 )
 from tests.stage5_evidence.planted.buggy_server import BuggyServer, name_of
@@ -53,6 +54,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         folders,
         multipart,
         blobs,
+        sealing,
         uploads,
         proposals,
         client,

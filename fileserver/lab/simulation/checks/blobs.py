@@ -13,6 +13,7 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.blobs import Blob, BlobId, BlobIds, Extent
 from fileserver.model.contents import Content, bytes_of, extents_of, is_hole, pieces_of, size_of, unused_bytes
 from fileserver.model.files import NO_FILE, File
+from fileserver.store.content.medium import hidden_bytes
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import EDITED, KEPT, Row
 
@@ -60,11 +61,13 @@ def check_quotas(server_id: int, store: Store) -> None:
         ropes += [pieces_of(row.content) for row in rows if not row.flags & EDITED]
         records = [row for row in rows if row.flags & EDITED]  # They share blobs, so their content tells no charge.
         uploads = [upload.parts.values() for upload in store.multipart.copy() if upload.name.startswith(quota.prefix)]
-        ropes += [tuple(piece for part in parts for piece in pieces_of(part.content)) for parts in uploads]
+        uploaded = [tuple(piece for part in parts for piece in pieces_of(part.content)) for parts in uploads]
+        ropes += uploaded
         contents = *ropes, *(row.content for row in records)
-        held_bytes = sum(it.size for it in {extent.blob.id for each in contents for extent in extents_of(each)})
+        blobs = {extent.blob for each in contents for extent in extents_of(each)}
+        held_bytes = sum(blob.id.size for blob in blobs if not blob.is_medium)  # The others are soon unsealed.
         recounted_bytes = sum(size_of(rope) + unused_bytes(rope) for rope in ropes)
-        recounted_bytes += sum(row.charged_bytes for row in records)
+        recounted_bytes += sum(row.charged_bytes for row in records) + sum(map(hidden_bytes, uploaded))
         if not held_bytes <= quota.used_bytes + quota.unused_bytes == recounted_bytes:
             raise Violation(f"server {server_id} has {quota}, whose content holds {held_bytes} bytes of blobs")
 
@@ -83,6 +86,7 @@ class BlobChecker:
         self._sealed_at: dict[BlobId, float] = {}
         """The entry that creates each blob. For a promised one, that which uses it; infinite until then."""
         self._needed_until: dict[BlobId, int] = {}
+        self._freed_by_next: set[BlobId] = set()
 
     def sealed(self, index: int, blob: Blob, known: BlobBytes) -> None:
         """Check a blob that a server has created."""
@@ -106,10 +110,18 @@ class BlobChecker:
         if index > self._index:
             self._index = index
             needed = _needed_by(store)
+            if removed := self._freed_by_next.intersection(needed):
+                raise Violation(f"a server has removed {min(removed)} during entry {index}, which still needs it")
+            self._freed_by_next.clear()
             self._needed_until.update(dict.fromkeys(needed, index))
             for blob_id in {*needed} - store.stagings.promised:
                 if self._sealed_at.get(blob_id) == inf:
                     raise Violation(f"entry {index} uses {blob_id} without naming it")
+
+    def expect_freed(self, index: int, blob_id: BlobId) -> bool:
+        """Require an entry to free a blob. Return False if some server has finished applying that entry."""
+        self._freed_by_next.add(blob_id)
+        return index > self._index
 
     def session_ended(self, index: int, store: Store) -> None:
         """Note that an entry has also dropped the uploads of a session."""
@@ -124,6 +136,8 @@ class BlobChecker:
 
     def is_needed(self, blob_id: BlobId, saved_index: int | None = None) -> bool:
         """Return whether a blob is needed now, or by a server whose log is saved only up to an index."""
+        if blob_id in self._freed_by_next and (saved_index or inf) > self._index:
+            return False
         return self._needed_until.get(blob_id, -1) >= min(self._index, saved_index or self._index)
 
     def only_in_files(self, snapshot_index: int, saved_index: int) -> list[BlobId]:

@@ -514,7 +514,9 @@ class FilesModel:
                     self._staged_at_us[session, command.target] = self.clock_us
                 if (session, command.staging) in self.expired_stagings:
                     self.expired_stagings.add((session, command.target))
-            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.Compact, c.NoteErased, c.ConfirmMemory)):
+            case _ if not isinstance(
+                command, (c.Checkpoint, c.ReportDigest, c.Compact, c.Seal, c.Unseal, c.NoteErased, c.ConfirmMemory)
+            ):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 

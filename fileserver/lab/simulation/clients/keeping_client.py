@@ -86,7 +86,7 @@ class KeepingClient(ScriptedClient):
                 one = b"%d 0 %b" % (self._any_version(name), name)
                 return [b"purge " + rng.choice((one, one, b"* 0 " + name, b"* 1 " + prefix, b"* 1"))]
             # Servers see no equality in large content of different blobs, so the model can't know what they revert.
-            case "revert-all" if not self._environment.load.big:
+            case "revert-all" if not (self._environment.load.big or self._environment.load.medium):
                 return [b"revert-all %d %b" % (at, prefix)]
             case "together":
                 other = self._any_name()

@@ -33,6 +33,8 @@ class MemcachedClient(ScriptedClient):
         value = b"%d" % rng.randrange(10**6) + rng.choice((b"", b"", b"", b"x"))
         if rng.random() < load.big:
             value += rng.randbytes(rng.randrange(70_000, 150_000)).hex().encode()
+        elif load.medium and rng.random() < load.medium:
+            value += rng.randbytes(2500).hex().encode()
         version = self._environment.consistency.model.past[key][-1].version
         return Command(
             verb,

@@ -224,6 +224,9 @@ class RequestSource:
             size_bytes = rng.randrange(140_000, 300_000)
             # A smaller append goes through the log, which then makes the blob.
             content += _noise(size_bytes // 3 if kind is Append and size_bytes % 2 else size_bytes)
+        elif load.medium and rng.random() < load.medium:
+            content += _noise(rng.randrange(4000, 9000))
+            content = rng.choice((b"", b"m")) + content  # A number at the beginning stays loose.
         exptime = rng.randint(1, 8) if rng.random() < load.expires else 0
         if kind is Append:
             return Append(name, content, 0, exptime or KEEP_EXPTIME)

@@ -36,6 +36,8 @@ class UploadingClient(ScriptedClient):
             case "part":
                 content = b"%b.%d;" % (self._name.encode(), self._count)
                 content += rng.randbytes(150_000) if rng.random() < self._environment.load.big else b""
+                if (medium := self._environment.load.medium) and rng.random() < medium:
+                    content += rng.randbytes(5000)
                 request = b"upload-part %b %d" % (upload, number)
             case "copy":
                 scale = rng.choice((1, 30_000)) if self._environment.load.big else 1

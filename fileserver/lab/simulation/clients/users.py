@@ -172,6 +172,7 @@ class Operator(ConnectedClient):
         load = self._environment.load
         has_ranges = load.big and (load.keepers or (load.uploaders and prefix.startswith(b"file-")))
         has_ranges = has_ranges or (load.edits and (load.big or load.keepers))
+        has_ranges = has_ranges or (load.medium and load.uploaders and prefix.startswith(b"file-"))
         return 0 if has_ranges else bytes_max, files_max, prefix
 
     def _lose_connection(self) -> None:

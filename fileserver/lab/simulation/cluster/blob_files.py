@@ -164,9 +164,13 @@ class BlobFiles:
     def check_removal(self, blob_id: BlobId) -> None:
         """Check that the server may remove a file. With no room for its log, it needn't wait until that is saved."""
         server = self._server
-        if server.cluster.blobs.is_needed(blob_id):
-            raise Violation(f"server {server.server_id} removes {blob_id}, which is still needed")
-        if server.cluster.blobs.is_needed(blob_id, server.node.raft.persisted_index):
+        blobs, index = server.cluster.blobs, server.node.replica.applied_index + 1
+        is_early = blobs.is_needed(blob_id, server.node.raft.persisted_index)
+        if blobs.is_needed(blob_id):
+            if not (server.store.is_halfway and blobs.expect_freed(index, blob_id)):
+                raise Violation(f"server {server.server_id} removes {blob_id}, which is still needed")
+            is_early = server.node.raft.persisted_index < index
+        if is_early:
             if not self.has_been_full:
                 raise Violation(f"server {server.server_id} removes {blob_id} before it has saved the reason")
             self.note_harm(blob_id)

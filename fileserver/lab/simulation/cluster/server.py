@@ -44,6 +44,7 @@ from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
+from fileserver.server.resources.sealing import sealing_job_for
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller
@@ -195,6 +196,7 @@ class WatchedMachine:
         batch = payload.read()
         payload.seek(start)
         results: Sequence[Result] | None = self._machine.apply(clock_us, session, payload)
+        self._damage_checkpoint()  # Hashing can begin during a pause.
         if results is None:
             if self._server.rng.random() < self._server.environment.options.halfway / 4:
                 self._server.work_us += APPLY_SLICE_US  # This ends the turn.
@@ -205,14 +207,16 @@ class WatchedMachine:
         self._consistency.applied(index, clock_us, session, batch, results)
         server.cluster.blobs.uses(index, blobs_in(batch))
         self._check_state(index)
-        checkpoint = self._store.checkpoint
+        return results
+
+    def _damage_checkpoint(self) -> None:
+        server, checkpoint = self._server, self._store.checkpoint
         if checkpoint is not None and checkpoint.name == server.checkpoint_to_damage:
             server.checkpoint_to_damage = None
             server.damaged_views[checkpoint.name] = view = DamagedView(
                 checkpoint.view, server.rng, self._consistency.blob_bytes
             )
             self._store.checkpoint = attrs.evolve(checkpoint, view=cast("Any", view))
-        return results
 
     def pack_results(self, results: Sequence[Result]) -> bytes:
         """See Machine."""
@@ -538,6 +542,9 @@ class SimulatedServer:
             )
             if self.environment.load.edits:
                 content += (compactor.run,)
+            if self.environment.load.medium:
+                memory_bytes = self.environment.options.blobs.memory_bytes
+                content += sealing_job_for(self.store, self.node, self.blobs, self.runtime, memory_bytes).tasks()
             for task in (*self.node.tasks(), *content, self.backend.watch, *others, *comparing, *pruning):
                 self.runtime.start(task)
             self._report_start()

@@ -37,6 +37,8 @@ KEPT_VERSIONS: Final = 0.28
 """In this share of the runs that don't have thousands of files, rules keep versions."""
 EDITS: Final = 0.2
 """In this share of them, files are patched."""
+MEDIUM_CONTENT: Final = 0.15
+"""In this share of them, the leader seals files of medium size."""
 BUCKETS: Final = 0.25
 """In this share of those that have folders, buckets have settings and files have tags."""
 MOUNTS: Final = 0.25
@@ -231,6 +233,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("pipelined", _Part.LOAD, "pipelined", _Share()),
         Setting("greedy", _Part.LOAD, "greedy", _Share()),
         Setting("big", _Part.LOAD, "big", _Share()),
+        Setting("medium", _Part.LOAD, "medium", _Share()),
         Setting("lists", _Part.LOAD, "lists", _Share()),
         Setting("insistent", _Part.LOAD, "insistent", _Share()),
         Setting("transactions", _Part.LOAD, "transactions", _Share()),
@@ -287,7 +290,9 @@ def draw(seed: int) -> Scenario:
         # The faster the clients are, the smaller the share that a run has time for.
         load = attrs.evolve(load, big=rng.choice((0.03, 0.06)) * (1 if load.think_us < 1_000_000 else 5))
         options = options.with_much_large_content()
-    if load.big and rng.random() < 0.5:
+    if Random(f"medium content {seed}").random() < MEDIUM_CONTENT and not load.initial_files:
+        load, options = attrs.evolve(load, medium=0.3), options.with_much_large_content()
+    if (load.big or load.medium) and rng.random() < 0.5:
         options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
     return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
 

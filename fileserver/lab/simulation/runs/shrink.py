@@ -27,6 +27,7 @@ CALM: Mapping[str, Value] = {
     "in-order": True,
     "delay-us-max": 1_000,
     "big": 0.0,
+    "medium": 0.0,
     "pipelined": 0.0,
     "expires": 0.0,
     "programs": 0,
