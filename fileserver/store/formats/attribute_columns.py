@@ -1,34 +1,97 @@
-"""Checks the attributes of a snapshot's files by column, which is several times as fast as file by file."""
+"""The attributes of a snapshot's files by column, which load several times as fast as file by file.
+
+Files with the same keys share an ``ATTRIBUTE_COLUMNS`` chunk. It comes before the files, so that each file's record is
+built only once. It has the places of these files among the next ones, the keys, and one string for each key: the values
+separated by NUL, or a single value if all are equal.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import pairwise
-from operator import lt
-from typing import Any
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Sequence
+from itertools import repeat
+from typing import Any, Final
 
-from fileserver.model.files import FLAGS_ATTRIBUTE, ORIGIN_KEY, Name
+import cbor2
+
+from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.files import FLAGS_ATTRIBUTE, ORIGIN_KEY, Attributes, File, Name
+from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.shared_content import SHARED_BYTES_MIN
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, AttributeColumn
+from fileserver.store.formats.snapshot_chunks import ATTRIBUTE_COLUMNS, BadSnapshot
+from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, checksums_of, shared_attribute
+
+_SEPARATOR: Final = "\0"
+_PLACES_MAX: Final = 4096
+_CHARACTERS_PER_CHUNK: Final = PIECE_BYTES // 2
+"""A character takes up to four bytes."""
 
 
-def usual_attributes(items: Sequence[Any]) -> tuple[Sequence[Name], list[AttributeColumn]] | None:
-    """Return the names and columns of equally long items of an ``ATTRIBUTES`` chunk.
+def column_chunks(files: Sequence[tuple[Name, File]]) -> Generator[bytes, None, list[tuple[Name, File]]]:
+    """Encode the attributes of the next files, and return the files whose attributes don't suit columns."""
+    others = []
+    groups = defaultdict[tuple[str, ...], dict[int, tuple[str, ...]]](dict)
+    longest = 1
+    for place, (_, file) in enumerate(files):
+        if file.origin or len(file.attributes) > FEW_ATTRIBUTES:
+            others.append(place)
+        elif file.attributes:
+            keys, values = zip(*file.attributes, strict=True)
+            text = " ".join(keys + values)
+            if len(text) >= SHARED_BYTES_MIN or _SEPARATOR in text or FLAGS_ATTRIBUTE in keys:
+                others.append(place)
+            else:
+                groups[keys][place], longest = values, max(longest, len(text))
+    step = _CHARACTERS_PER_CHUNK // longest
+    for keys, group in groups.items():
+        if len(group) == 1:
+            others += group
+            continue
+        places, rows = [*group], [*group.values()]
+        for start in range(0, len(places), step):
+            columns = zip(*rows[start : start + step], strict=True)
+            texts = [each[0] if len({*each}) == 1 else _SEPARATOR.join(each) for each in columns]
+            some = places[start : start + step]
+            yield cbor2.dumps((ATTRIBUTE_COLUMNS, len(some), pack_numbers(some), keys, texts))
+    return [files[place] for place in sorted(others)]
 
-    Return None if they have to be read one by one: some are invalid, many or long, or are origins or flags.
-    """
-    names, *places = zip(*items, strict=True)
-    if not 0 < len(places) <= FEW_ATTRIBUTES:
-        return None
-    columns: list[AttributeColumn] = []
-    longest = 0
-    for pairs in places:
-        if {*map(len, pairs)} != {2}:
-            return None
-        keys, values = zip(*pairs, strict=True)
-        if {*map(type, keys + values)} != {str} or {ORIGIN_KEY, FLAGS_ATTRIBUTE} & (different := {*keys}):
-            return None
-        longest += max(map(len, different)) + max(map(len, values))
-        columns.append((keys, values))
-    is_sorted = all(all(map(lt, left, right)) for (left, _), (right, _) in pairwise(columns))
-    return (names, columns) if is_sorted and longest < SHARED_BYTES_MIN else None
+
+class ColumnReader:
+    """Holds the attributes of the next files until these are read."""
+
+    def __init__(self) -> None:
+        self.waiting: Final[list[Attributes]] = []
+        self._checksums: Final[list[int]] = []
+
+    def read(self, count: Any, packed: Any, keys: Any, texts: Any) -> None:
+        """Read a chunk. Can raise TypeError and ValueError as well as BadSnapshot."""
+        if not 0 < count <= _PLACES_MAX or (end := max(places := unpack_numbers(packed, count)) + 1) > _PLACES_MAX:
+            raise BadSnapshot("a column of attributes has too many or too few files")
+        if {*map(type, keys + texts)} != {str} or keys != sorted({*keys} - {ORIGIN_KEY, FLAGS_ATTRIBUTE})[
+            :FEW_ATTRIBUTES
+        ]:
+            raise BadSnapshot(f"columns of attributes are invalid: {keys!r:.50}")
+        columns = [text.split(_SEPARATOR) for text in texts]
+        rows = zip(*[_pairs(key, values, count) for key, values in zip(keys, columns, strict=True)], strict=True)
+        waiting, checksums, missing = self.waiting, self._checksums, end - len(self.waiting)
+        waiting += [()] * missing
+        checksums += [0] * missing
+        for place, attributes, checksum in zip(places, rows, checksums_of(keys, columns, count), strict=True):
+            if waiting[place]:
+                raise BadSnapshot("a file has attributes twice")
+            waiting[place], checksums[place] = attributes, checksum
+
+    def take(self, files: int) -> tuple[list[Attributes], list[int]]:
+        """Return the attributes of the next files and their `checksums_of`. Those after the lists' end have none."""
+        taken = self.waiting[:files], self._checksums[:files]
+        del self.waiting[:files], self._checksums[:files]
+        return taken
+
+
+def _pairs(key: str, values: Sequence[str], count: int) -> Iterable[tuple[str, str]]:
+    """Return a column as pairs, which share memory if they are equal."""
+    first = shared_attribute((key, values[0]))
+    if len(values) == 1:
+        return repeat(first, count)
+    pairs = zip(repeat(first[0]), values)
+    return pairs if len({*values}) == count else map(shared_attribute, pairs)

@@ -17,7 +17,7 @@ Theory of operation
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from itertools import chain, groupby, islice
+from itertools import chain, islice
 from typing import Any, ClassVar, Final, NamedTuple
 
 import attrs
@@ -27,7 +27,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, as_file, unfold_origin, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
-from fileserver.store.formats.attribute_columns import usual_attributes
+from fileserver.store.formats.attribute_columns import ColumnReader, column_chunks
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.history_chunks import HistoryRestore, history_chunks
@@ -37,6 +37,7 @@ from fileserver.store.formats.released import legacy
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import (
+    ATTRIBUTE_COLUMNS,
     ATTRIBUTES,
     BLOBS,
     CLAIMS,
@@ -111,7 +112,7 @@ class _Totals(NamedTuple):
 class StoreSnapshot:
     """An iterator over the chunks of a store as it was when this object was created."""
 
-    def __init__(self, state: State, *, with_stretches: bool) -> None:
+    def __init__(self, state: State, *, with_columns: bool, with_stretches: bool) -> None:
         unfinished = () if state.unfinished_import is None else attrs.astuple(state.unfinished_import)
         self._header = (HEADER, FORMAT, state.version, state.clock_us, *_Totals.of(state), *unfinished)
         self._stagings = state.stagings.staged()
@@ -129,6 +130,7 @@ class StoreSnapshot:
         self._purged_blobs = state.sealer.table.purged.copy()
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
+        self._has_columns = with_columns
         self._writer = PieceWriter(with_stretches=with_stretches)
         self._chunks = self._all_chunks()
 
@@ -177,8 +179,9 @@ class StoreSnapshot:
                 if not self._view.closed:  # An empty chunk lets the server go on while it passes many newer files.
                     yield cbor2.dumps((ATTRIBUTES,))
                 continue
+            others = (yield from column_chunks(files)) if self._has_columns else files
             yield from _file_chunks(files, self._writer)
-            yield from attribute_chunks(files)
+            yield from attribute_chunks(others)
             # A change shares large content through its lineage. If it has loose bytes, the file was compacted.
             current_versions.update(
                 [it.version for _, it in files if it.version >= oldest and type(it.content) is not tuple]
@@ -247,6 +250,7 @@ class StoreRestore:
     _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
     _reader: PieceReader = attrs.field(init=False, repr=False)
     _short: ShortValues = attrs.field(factory=ShortValues, init=False, repr=False)
+    _columns: ColumnReader = attrs.field(factory=ColumnReader, init=False, repr=False)
     _kept: KeptReader = attrs.field(init=False, repr=False)
     _multipart: MultipartUpload | None = attrs.field(default=None, init=False, repr=False)
     """The upload whose parts are being read."""
@@ -296,7 +300,7 @@ class StoreRestore:
             BadSnapshot: chunks are missing, or the totals in the header are wrong.
         """
         state = self._state
-        if not self._ended:
+        if not self._ended or self._columns.waiting:
             raise BadSnapshot("the snapshot is incomplete")
         if _Totals.of(state) != self._totals or self._reader.has_rope or not self._kept.is_complete:
             raise BadSnapshot("the totals in the header don't match the files")
@@ -416,7 +420,9 @@ class StoreRestore:
         sizes = [*map(size_of if tuple in map(type, contents) else len, contents)]
         if self._reader.has_rope:
             raise BadSnapshot("there are pieces that belong to no file")
-        self._state.table.load(names, versions, deadlines, sizes, self._short.share(contents), dates)
+        self._state.table.load(
+            names, versions, deadlines, sizes, self._short.share(contents), dates, *self._columns.take(len(names))
+        )
 
     def _read_flags(self, fields: list[Any]) -> None:
         names, column = fields
@@ -424,16 +430,11 @@ class StoreRestore:
             self._load_attributes(name, with_flags(flags))
 
     def _read_attributes(self, fields: list[Any]) -> None:
-        for _, group in groupby(sorted(fields, key=len), len):
-            items = [*group]
-            if by_column := usual_attributes(items):
-                names, columns = by_column
-                self._state.table.load_attributes(
-                    names, [(keys, self._short.share(values)) for keys, values in columns]
-                )
-            else:
-                for name, *pairs in items:
-                    self._load_attributes(name, tuple(map(tuple, pairs)))
+        for name, *pairs in fields:
+            self._load_attributes(name, tuple(map(tuple, pairs)))
+
+    def _read_attribute_columns(self, fields: list[Any]) -> None:
+        self._columns.read(*fields)
 
     def _load_attributes(self, name: bytes, attributes: Attributes) -> None:
         if not attributes or not are_attributes(attributes):
@@ -504,6 +505,7 @@ class StoreRestore:
         FILES: _read_files,
         FLAGGED: _read_flags,
         ATTRIBUTES: _read_attributes,
+        ATTRIBUTE_COLUMNS: _read_attribute_columns,
         RULES: _read_rules,
         ROWS: _read_rows,
         METER: _read_meter,

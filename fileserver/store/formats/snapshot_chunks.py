@@ -40,6 +40,8 @@ Theory of operation
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
+    Since cluster version 4, most attributes are in columns (:mod:`fileserver.store.formats.attribute_columns`).
+
     Here and in ``PIECES``, a number can stand for earlier content (:mod:`fileserver.store.formats.shared_content`).
     The digest is that of :class:`fileserver.store.tables.files.file_table.FileTable`.
 """
@@ -98,6 +100,7 @@ SMALL_ROPES: Final = 67
 ERASED: Final = 71
 TO_REWRITE: Final = 72
 STRETCH: Final = 64
+ATTRIBUTE_COLUMNS: Final = 75
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import islice, repeat
-from operator import mul
-from typing import Final, TypeAlias
+from itertools import chain, islice, repeat
+from operator import add, mul
+from typing import Final
 from zlib import crc32
 
 import attrs
@@ -55,9 +55,6 @@ FEW_ATTRIBUTES: Final = 16
 """Going through more attributes than this takes longer than the rest of a change."""
 _LAST_SUFFIX: Final = b"\xff" * NAME_BYTES_MAX
 
-AttributeColumn: TypeAlias = tuple[Sequence[str], Sequence[str]]
-"""One attribute of each of several files: the keys and the values."""
-
 
 def fingerprint(version: int, deadline_us: int) -> int:
     """Return what a file adds to the digest of all files.
@@ -75,10 +72,22 @@ def _total_of(attributes: Attributes) -> int:
     return total
 
 
-def _weighted_total(pairs: Iterable[tuple[str, str]], weights: Sequence[int]) -> int:
-    """Return the sum of each pair's `_total_of` times its weight, without a line of Python for each. None is flags."""
-    checksums = map(crc32, map(str.encode, map("\0".join, pairs)))
-    return int(sum(map(mul, checksums, weights)) + sum(weights)) * (FLAGS_MAX + 1)
+def checksums_of(keys: Sequence[str], columns: Sequence[Sequence[str]], files: int) -> Iterable[int]:
+    """Return each file's `_total_of` divided by ``FLAGS_MAX + 1``, given attributes other than flags by column.
+
+    A column with a single value applies to all files.
+    """
+    common, varying = len(keys), []
+    for key, values in zip(keys, columns, strict=True):
+        checksums = map(crc32, map(str.encode, values), repeat(crc32(f"{key}\0".encode())))
+        if len(values) == 1:
+            common += next(checksums)
+        else:
+            varying.append(checksums)
+    totals: Iterable[int] = repeat(common, files)
+    for checksums in varying:
+        totals = map(add, totals, checksums)
+    return totals
 
 
 def _if_large(size: int) -> int:
@@ -402,8 +411,14 @@ class FileTable:
         sizes: Sequence[int],
         contents: Sequence[Content],
         dates: Sequence[int],
+        attributes: Sequence[Attributes],
+        checksums: Sequence[int],
     ) -> None:
-        """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
+        """Add files from a snapshot. Call `finish_loading` after the last of them.
+
+        ``attributes`` and their `checksums_of` may end early. The remaining files get no attributes.
+        """
+        self.digest += (sum(map(mul, checksums, map(crc32, names))) + sum(checksums)) * (FLAGS_MAX + 1) << 160
         self.content_bytes += sum(sizes)
         if tuple in map(type, contents):
             self.large_bytes += sum(size for size in sizes if size > PIECE_BYTES)
@@ -420,30 +435,8 @@ class FileTable:
             self.may_expire = True
         self.by_path.load(names)
         self.names.load(names)
-        files = zip(versions, deadlines, sizes, contents, repeat(()), dates, repeat(()))
+        files = zip(versions, deadlines, sizes, contents, chain(attributes, repeat(())), dates, repeat(()))
         self.files.set_all(names, files)
-
-    def load_attributes(self, names: Sequence[Name], columns: Sequence[AttributeColumn]) -> None:
-        """Give files that were just loaded up to `FEW_ATTRIBUTES` attributes each, other than flags.
-
-        Raises:
-            ValueError: a file doesn't exist, or has attributes already.
-        """
-        *start, old, dates, origins = zip(*self.files.get_all(names, NO_FILE), strict=True)
-        if not all(start[0]) or any(old) or any(origins) or len({*names}) < len(names):
-            raise ValueError("a file is missing, or has attributes twice")
-        weights = [crc32(name) + 1 for name in names]
-        shared: list[Iterable[tuple[str, str]]] = []
-        for keys, values in columns:
-            pairs, different = zip(map(_shared_key, keys), values, strict=True), len({*values})
-            if different == 1 == len({*keys}):
-                pair = shared_attribute(next(pairs))
-                shared.append([pair] * len(names))
-                self.digest += sum(weights) * _total_of((pair,)) << 160
-            else:
-                shared.append(pairs if different == len(names) else map(shared_attribute, pairs))
-                self.digest += _weighted_total(zip(keys, values, strict=True), weights) << 160
-        self.files.set_all(names, zip(*start, zip(*shared, strict=True), dates, origins, strict=True))
 
     def load_layout(self, name: Name, content: Content) -> None:
         """Note the layout of a file from a snapshot."""
