@@ -111,3 +111,13 @@ def test_many_uploads_expire_in_steps():
     while not store.begin_to_advance(10**12):
         calls += 1
     assert (calls, store.multipart.entries) == (len(NAMES), 0)
+
+
+def test_replacing_a_copied_range_frees_its_blob_for_the_quota():
+    store = new_store()
+    run(store, write(b"large", bytes(PIECE_BYTES + 1)), propose(c.SetQuota(b"d/", 10**9, 0)))
+    run(store, propose(c.BeginUpload(b"d/a", b"u")))
+    (quota,) = store.quotas
+    for length in (1, PIECE_BYTES + 1):
+        run(store, propose(c.CopyPart(b"large", -1, 0, length, b"d/a", b"u", 1, MAX_FILE_BYTES)))
+        assert (quota.used_bytes, quota.unused_bytes) == (length, PIECE_BYTES + 1 - length)

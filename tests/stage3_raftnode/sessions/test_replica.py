@@ -87,6 +87,21 @@ def test_an_entry_before_which_much_is_due_is_applied_in_several_goes() -> None:
     assert not log.replica.is_halfway
 
 
+def test_a_batch_that_pauses_counts_once() -> None:
+    class PausingMachine(ListMachine):
+        pauses = 2
+
+        def apply(self, *arguments):
+            self.pauses -= 1
+            return super().apply(*arguments) if self.pauses < 0 else None
+
+    log, unpaused = Log(Replica(PausingMachine())), Log()
+    log.open(3, 77)
+    unpaused.open(3, 77)
+    assert [log.batch(1, 1, b"a") for _ in range(3)] == [None, None, unpaused.batch(1, 1, b"a")]
+    assert [*log.replica.snapshot()] == [*unpaused.replica.snapshot()]
+
+
 def test_a_new_run_ends_the_servers_earlier_session() -> None:
     log = Log()
     log.open(3, 77)
