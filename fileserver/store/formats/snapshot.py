@@ -453,6 +453,8 @@ class StoreRestore:
 
     def _read_meter(self, fields: list[Any]) -> None:
         require_numbers(*fields)
+        if self._state.meter.total_bytes:
+            raise ValueError("the meter comes twice")
         self._state.meter.total_bytes, self._state.meter.confirmed_bytes = fields
 
     def _read_erased(self, fields: list[Any]) -> None:
