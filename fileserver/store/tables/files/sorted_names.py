@@ -14,7 +14,7 @@ class SortedNames(SortedList):  # type: ignore[misc]
 
     def load(self, names: Sequence[Name]) -> None:
         """Append some hundred names, which are in order and come after all others."""
-        if not self:
+        if not self._lists:
             self.update(names)
             return
         self._lists[-1] += names
