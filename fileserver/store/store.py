@@ -239,6 +239,11 @@ class Store(State):
             self._migration = self._seal_large_files() if self.table.large_bytes else None
 
     @property
+    def can_seal(self) -> bool:
+        """Whether all servers know the commands that seal and unseal content of medium size."""
+        return self.cluster_version >= VERSION_4
+
+    @property
     def is_migrating(self) -> bool:
         """Whether the large files from before an upgrade are being sealed."""
         return self._migration is not None

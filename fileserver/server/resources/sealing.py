@@ -35,6 +35,8 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 
 LOOK_US: Final = 100_000
+IDLE_LOOK_US: Final = 500_000
+"""On followers, and while nothing changes."""
 LOOKS_UNCHANGED: Final = 100
 """A file that stays unchanged for this many looks is worth sealing."""
 _VERSIONS_AT_ONCE: Final = 128
@@ -42,7 +44,6 @@ _BYTES_AT_ONCE: Final = 4 << 20
 _RANGES_AT_ONCE: Final = 1000
 _TWINS_MAX: Final = 20_000
 _AUTHOR: Final = Author(b"sealing", BY_SERVER)
-_ANY_SEAL: Final = Proposal((Seal(b"", 0),))
 
 _Version: TypeAlias = tuple[Name, int]
 """A name with the id of a kept version, or with `ANY_VERSION` for the current file."""
@@ -71,7 +72,7 @@ class SealingJob:
 
     @property
     def _is_active(self) -> bool:
-        return self._may_propose() and not _ANY_SEAL.is_too_new_for(self._store.cluster_version)
+        return self._may_propose() and self._store.can_seal
 
     @property
     def _is_due(self) -> bool:
@@ -85,7 +86,7 @@ class SealingJob:
 
     async def _seal_growth(self) -> None:
         store, grown_bytes = self._store, 0
-        seen_bytes = store.table.small_bytes
+        seen_bytes, seen_version = store.table.small_bytes, 0
         while True:
             grown_bytes += store.table.small_bytes - seen_bytes
             grown_bytes, seen_bytes = min(max(grown_bytes, 0), store.sealable_bytes), store.table.small_bytes
@@ -97,7 +98,11 @@ class SealingJob:
                     if 2 * wanted_bytes >= size:
                         due.append((name, ANY_VERSION))
                         wanted_bytes, grown_bytes = wanted_bytes - size, grown_bytes - size
-            await (self._seal(due) if due else self._sleep(LOOK_US))
+            if due:
+                await self._seal(due)
+            else:
+                is_busy, seen_version = self._is_active and store.version != seen_version, store.version
+                await self._sleep(LOOK_US if is_busy else IDLE_LOOK_US)
 
     async def _seal_unchanged(self) -> None:
         store = self._store
@@ -147,7 +152,7 @@ class SealingJob:
     async def _unseal_cut(self) -> None:
         store = self._store
         while True:
-            await self._sleep(2 * LOOK_US)
+            await self._sleep(IDLE_LOOK_US)
             for _ in range(max(len(store.table.sealable.cut), len(store.kept.sealable.cut))):
                 if not self._is_active:
                     break
