@@ -112,6 +112,8 @@ PURE = (PARTS["stage2"], *(f"{PARTS['stage1']}/{folder}" for folder in ("model",
 """Tests without sockets or real time. ``bin/test`` runs them and the samples while the others wait for servers."""
 WORKERS = 3
 """More than the two processors of CI, as many tests mostly wait."""
+LOW_PRIORITY = ("sh", "-c", '{ echo 10 >/proc/self/autogroup; } 2>/dev/null; exec nice "$@"', "sh")
+"""Linux may schedule each step as a group of its own, and ``nice`` alone counts only within that group."""
 
 
 class Step(NamedTuple):
@@ -265,7 +267,7 @@ def run_all(steps: list[Step], seconds_max: float) -> int:
         started_at = time.monotonic()
         with NamedTemporaryFile() as report:
             reporting = [f"--junit-xml={report.name}"] if step.command[0] == "pytest" else []
-            command = [*["nice"] * step.is_in_background, sys.executable, "-m", *step.command, *reporting]
+            command = [*LOW_PRIORITY * step.is_in_background, sys.executable, "-m", *step.command, *reporting]
             status = run_with_limit(command, seconds_max, env=environment, stdout=output, stderr=output)
             return step.title, status, time.monotonic() - started_at, failures_in(report.read())
 
