@@ -26,9 +26,10 @@ def test_every_method_has_a_signature_and_results_can_be_completed(script):
         ("client.mirror()", Mirror),
         ("AsyncClient('')", AsyncClient),
     ):
-        for name, method in vars(kind).items():
-            if inspect.isfunction(method) and not name.startswith("_"):
-                (signature,) = script(f"{expression}.{name}(").get_signatures()
-                assert [each.name for each in signature.params] == [*inspect.signature(method).parameters][1:]
-                assert signature.docstring(raw=True)
+        methods = {name: each for name, each in vars(kind).items() if inspect.isfunction(each) and name[0] != "_"}
+        calls = script(f"target = {expression}\n" + "".join(f"target.{name}()\n" for name in methods))
+        for line, (name, method) in enumerate(methods.items(), start=4):
+            (signature,) = calls.get_signatures(line, len(f"target.{name}("))
+            assert [each.name for each in signature.params] == [*inspect.signature(method).parameters][1:]
+            assert signature.docstring(raw=True)
     assert [each.name for each in script("client.read('a').cont").complete()] == ["content"]
