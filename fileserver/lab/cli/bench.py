@@ -33,6 +33,7 @@ from fileserver.lab.bench.load.load import READ_PERCENT_MIXED, Load
 from fileserver.lab.bench.load.outcome import Outcome
 from fileserver.lab.bench.local import local_servers, temporary_directory
 from fileserver.lab.bench.measurements.profiling import CannotSample
+from fileserver.lab.cli.bench_backup import backup
 from fileserver.lab.cli.bench_disk import disk
 from fileserver.lab.cli.bench_large_files import large_files
 from fileserver.lab.cli.bench_mount import mount
@@ -57,6 +58,7 @@ _OTHERS = {
     "large-files": large_files,
     "scale": scale,
     "patches": patches,
+    "backup": backup,
     "mount": mount,
 }
 _READ_PERCENTS = {"write": 0, "read": 100, "mixed": READ_PERCENT_MIXED}
@@ -187,8 +189,8 @@ def measure_one(
 
     Instead of KIND, there can be a command: "suite" measures many loads, "steps" the steps of a request, "profile"
     where the servers' time goes, "redis" a Redis server for comparison, "disk" the disk alone, "large-files" more
-    content than fits in memory, "scale" how costs grow with the files, "patches" random writes into one file, and
-    "mount" programs that use a mount. See bin/bench suite --help and so on.
+    content than fits in memory, "scale" how costs grow with the files, "patches" random writes into one file,
+    "backup" backups, and "mount" programs that use a mount. See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":
