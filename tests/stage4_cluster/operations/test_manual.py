@@ -22,7 +22,7 @@ from tests.support.clusters import ROOT, program_command, program_environment
 from tests.support.processes import Process
 from tests.support.programs import awaited
 
-MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("security.md", "operations.md"))
+MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("security.md", "operations.md", "backups.md"))
 
 
 class Site:
