@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
+from io import BytesIO
 from random import Random
 from types import coroutine
 from typing import Final
 
+from fileserver.model.blobs import Extent
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.resources import compactor, pruner
 from fileserver.server.resources.cluster_date import ClusterDate
+from fileserver.server.resources.sealing import SealingJob
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
 from fileserver.store.formats.survey import SnapshotSurvey
@@ -31,6 +34,10 @@ _RECEIVED_AT_ONCE: Final = 1 << 16
 @coroutine
 def _sleep(pause_us: int) -> Generator[int, None, None]:
     yield pause_us
+
+
+async def _load(extent: Extent) -> list[bytes] | None:
+    return extent.from_memory()
 
 
 class _Signal:
@@ -70,6 +77,10 @@ class Subject:
         jobs = (
             backend.pruner(service.scheduler, _sleep).run(),
             compactor.Compactor(service, _Signal, _sleep, lambda: True).run(),
+            *(
+                task()
+                for task in SealingJob(self.store, self._execute, _load, _sleep, lambda: True, 1 << 20, 4 << 20).tasks()
+            ),
         )
         self._due_us = {job: job.send(None) for job in jobs}
         for step in steps:
@@ -155,6 +166,10 @@ class Subject:
             self.take_turn(self._continue_job)
             self._settle()
         self.take_turn(self._service.tick)
+
+    async def _execute(self, batch: bytes) -> None:
+        await _sleep(0)  # A cluster applies the batch in a later turn.
+        self.store.apply(self.store.clock_us, self._backend.session, BytesIO(batch))
 
     def _continue_job(self) -> None:
         job = min(self._due_us, key=self._due_us.__getitem__)
