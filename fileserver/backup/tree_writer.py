@@ -34,6 +34,8 @@ _BAD_PATH: Final = frozenset(
     (errno.EEXIST, errno.EISDIR, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EILSEQ, errno.ENOENT)
 )
 _OTHERS_PER_FOLDER: Final = 1000
+_FEW_FILES: Final = 100
+"""So many are flushed one by one, because flushing a whole file system also waits for other programs' data."""
 _CHANGED: Final = "the previous backup was changed or removed while this one was made"
 
 
@@ -54,7 +56,9 @@ class TreeWriter:
         self._top: Final = descriptor
         self._previous: Final = previous
         self._progress: Final = progress
-        self._flushes_each: Final = not FileSystems().can_flush_whole(os.fstat(descriptor).st_dev)
+        self._flushes_each: Final = dump.head.files <= _FEW_FILES or not FileSystems().can_flush_whole(
+            os.fstat(descriptor).st_dev
+        )
         self._last_folder = b""
         self._others = 0
 
