@@ -2,20 +2,28 @@
 
 The code of ``bin/fs backup`` and ``restore`` runs unchanged, over the line protocol. It blocks, so its driver runs the
 servers while it waits. The new cluster is a standalone server whose clock stands still, which keeps this cheap.
+
+Half of the runs use a backup file. The others use a directory, whose previous backup has been edited in part.
 """
 
 from __future__ import annotations
 
+import os
+import tempfile
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from io import BytesIO
+from pathlib import Path
 from typing import Final
 
+from fileserver.backup.dumps import Dump
 from fileserver.backup.restoring import restore
 from fileserver.backup.saving import save
+from fileserver.backup.series import locked_series
+from fileserver.backup.sources import Place
 from fileserver.client import Client
 from fileserver.client.session import BlockingDriver, Session
 from fileserver.config import Address
@@ -29,6 +37,8 @@ from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.service import Service
 
+IN_MEMORY: Final = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
+"""A place for temporary directories in which flushes take no time."""
 _ADDRESS: Final = Address("127.0.0.1", 1)
 """Never connected to."""
 _AUTH: Final = OPERATOR.decode(), OPERATOR_TOKEN.decode()
@@ -38,18 +48,41 @@ _TURN_US: Final = 1000
 
 def check_backup(server: SimulatedServer) -> None:
     """Make a backup through a server of a cluster that has settled, and restore it. Raises Violation."""
+    if server.store.version % 2:
+        _check(server, _save_file)
+        return
+    with tempfile.TemporaryDirectory(dir=IN_MEMORY) as name, locked_series(Path(name), lambda _: None) as series:
+
+        def add(client: Client) -> tuple[Dump, Path]:
+            saved = series.add(client, _NoProgress())
+            return saved.dump, saved.path
+
+        with _client(partial(_ToCluster, server)) as client:
+            _, first = add(client)
+        for path in sorted(filter(Path.is_file, first.glob("*/**/*")))[::3]:
+            path.write_bytes(bytes(path.stat().st_size))
+        _check(server, add)
+
+
+def _save_file(client: Client) -> tuple[Dump, Place]:
+    file = BytesIO()
+    dump = save(client, file, _NoProgress())
+    file.seek(0)
+    return dump, file
+
+
+def _check(server: SimulatedServer, back_up: Callable[[Client], tuple[Dump, Place]]) -> None:
     model = server.environment.consistency.model
     while True:
-        file, before = BytesIO(), (model.version, model.kept.copy())
+        before = model.version, model.kept.copy()
         began_us = server.store.clock_us
         with _client(partial(_ToCluster, server)) as client:
-            dump = save(client, file, _NoProgress())
+            dump, place = back_up(client)
         if before == (model.version, model.kept):  # A rule may have removed something meanwhile.
             break
-    file.seek(0)
     new = _NewCluster()
     with _client(partial(_ToNewCluster, new)) as client:
-        backup = restore(client, file, _NoProgress())
+        backup = restore(client, place, _NoProgress())
     if backup.lost or backup.lost_versions or backup.missing_files or backup.missing_versions:
         raise Violation(f"the restore is incomplete: {backup}")
     clocks_us = range(began_us, server.backend.clock_us() + 1)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.stage5_evidence.fuzzing.backup_targets import BACKUP_MANIFEST
 from tests.stage5_evidence.fuzzing.blob_targets import BLOB_FILE, BLOB_MESSAGE
 from tests.stage5_evidence.fuzzing.client_targets import CONFIG, HTTP, MEMCACHED, PARSER
 from tests.stage5_evidence.fuzzing.command_targets import COMMANDS, CONTENTS, ENTRIES
@@ -26,5 +27,6 @@ TARGETS: Final[dict[str, Target]] = {
         *(LOG, HARD_STATE, SNAPSHOT),
         *(BLOB_FILE, BLOB_MESSAGE),
         FUSE,
+        BACKUP_MANIFEST,
     )
 }

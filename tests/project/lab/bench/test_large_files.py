@@ -87,3 +87,10 @@ def test_patches_leave_the_file_right_and_other_history_alone(tmp_path: Path) ->
     assert done.returncode == 0, done.stderr
     assert re.search(r"time for each patch +\d+\.\d\d ms", done.stdout)
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+def test_backups_are_measured(tmp_path: Path) -> None:
+    done = run_bench("backup", "--files", "20", "--no-compare", "--dir", tmp_path)
+    assert done.returncode == 0, done.stderr
+    assert re.search(r"peak memory +[1-9]\d* MB", done.stdout)

@@ -1,0 +1,240 @@
+"""Every backup in a directory restores its instant, whatever happens to the cluster, the job or the other backups."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import stat
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from fileserver.backup.archive import BadBackup
+from fileserver.backup.restoring import check, restore
+from fileserver.backup.series import Saved, locked_series
+from fileserver.client import BadRequestError, Client, NoSuchFileError, VersionError
+from fileserver.client.session import rule_set_in, run, versions_in
+from fileserver.model.names import name_of
+from fileserver.model.queries import ListAllVersions, ListRules
+from tests.stage1_fileserver.backup.test_saving import Count
+from tests.stage1_fileserver.cli.syncing import exfat as exfat  # noqa: PLC0414 - a fixture
+from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.standalone import standalone_server
+
+
+@contextmanager
+def new_cluster() -> Iterator[Client]:
+    with standalone_server() as address, Client([address]) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def shared() -> Iterator[Client]:
+    with new_cluster() as client:
+        yield client
+
+
+@pytest.fixture
+def client(shared: Client) -> Client:
+    shared.delete_all("t/")
+    shared.write("t/a", b"red")
+    shared.write("t/b", b"green")
+    return shared
+
+
+class Once(Count):
+    """Does something in the middle of a backup."""
+
+    def __init__(self, action: Callable[[], object], after: int = 1) -> None:
+        self._action, self._left = action, after
+
+    def add(self, _size_bytes: int) -> None:
+        self._left -= 1
+        if not self._left:
+            self._action()
+
+
+def interrupt() -> None:
+    raise InterruptedError
+
+
+def back_up(client: Client, directory: Path, progress: Count | None = None, keep: int = 99) -> Saved:
+    with locked_series(directory, print) as series:
+        saved = series.add(client, progress or Count())
+        series.prune(keep)
+    return saved
+
+
+def everything(client: Client) -> tuple:
+    versions = versions_in(run(client.session.call(ListAllVersions(1000))))
+    contents = [client.read(it.name, version=it.file.version) for it in versions if not it.is_deletion]
+    # Authors are only known under a rule, and what a rule is charged depends on how blobs are shared.
+    described = [it if it.name.startswith(b"k/") else (it.name, it.file) for it in versions]
+    return described, contents, [it.prefix for it in rule_set_in(run(client.session.call(ListRules()))).rules]
+
+
+def restored(backup: Path) -> tuple:
+    with new_cluster() as client:
+        restore(client, backup, Count())
+        return everything(client)
+
+
+def change(client: Client, chance: Random) -> None:
+    name, other = chance.sample(["a", "a/b", "../c", "k/a", "k/a/", "k/b c"], 2)
+    content = chance.randbytes(chance.choice((0, 3, 3, 5000, 200_000)))
+    changes = (
+        *[lambda: client.write(name, content)] * 3,
+        lambda: client.append(name, content),
+        lambda: client.patch(name, 1, content[:2]),
+        lambda: client.truncate(name, len(content)),
+        lambda: client.rename(name, other),
+        lambda: client.copy(name, other),
+        lambda: client.delete(name),
+        lambda: client.set_attributes(name, {"colour": str(len(content))}),
+        lambda: client.purge(name, chance.choice(client.versions(name)).version),
+    )
+    with suppress(NoSuchFileError, VersionError, BadRequestError):
+        chance.choice(changes)()
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("BACKUP_SEEDS", "3"))))
+def test_every_remaining_backup_of_a_random_history_restores_its_instant(tmp_path: Path, seed: int) -> None:
+    chance, instants = Random(seed), {}
+    with new_cluster() as client:
+        client.keep("k/")
+        for rounds_left in reversed(range(12)):
+            for _ in range(chance.randrange(15)):
+                change(client, chance)
+            if (backups := sorted(tmp_path.glob("2*"))) and chance.random() < 0.25:
+                shutil.rmtree(chance.choice(backups))
+            expected, before = everything(client), ({*tmp_path.iterdir()}, (tmp_path / "latest").resolve())
+            action = interrupt if rounds_left and chance.random() < 0.3 else lambda: change(client, chance)
+            try:
+                saved = back_up(client, tmp_path, Once(action, chance.randint(1, 6)), chance.choice((3, 99, 99)))
+            except InterruptedError:
+                assert ({*tmp_path.iterdir()}, (tmp_path / "latest").resolve()) == before
+            else:
+                instants[saved.path] = expected
+    assert (tmp_path / "latest").resolve() == saved.path
+    for path in tmp_path.glob("2*"):
+        assert restored(path) == instants[path]
+
+
+def test_content_is_not_fetched_again_after_a_rename_new_attributes_or_being_kept(tmp_path: Path) -> None:
+    with new_cluster() as client:
+        client.keep("k/")
+        for name in ("k/a", "k/b", "k/c"):
+            client.write(name, os.urandom(200_000))
+        back_up(client, tmp_path)
+        client.rename("k/a", "k/d")
+        client.set_attributes("k/b", {"mode": "0755"})
+        client.write("k/c", b"new")
+        assert back_up(client, tmp_path).fetched_bytes == 3
+
+
+def test_any_path_and_mode_becomes_a_private_regular_file_inside_the_backup(client: Client, tmp_path: Path) -> None:
+    for path in (b"../../../../out", b"a/b", b"/x", b".", b"n\0", b"x" * 300, b"d/", b"l\r\n%20", b"e/" * 50 + b"f"):
+        client.write(name_of(b"t/" + path), b"../elsewhere", attributes={"mode": "0124777"})
+    client.write("t/empty/", b"")
+    back_up(client, tmp_path / "all")
+    saved = back_up(client, tmp_path / "all", keep=1)
+    assert (saved.fetched_bytes, os.listdir(tmp_path)) == (0, ["all"])
+    assert {it.lstat().st_mode for it in saved.path.glob("**/*")} == {stat.S_IFDIR | 0o700, stat.S_IFREG | 0o600}
+    assert {*os.listdir(saved.path / "files/t")} == {"a", "b", "e", "empty", "l\r\n%20"}
+    assert restored(saved.path) == everything(client)
+
+
+@pytest.mark.parametrize("is_during", [False, True])
+@pytest.mark.parametrize(
+    "harm",
+    [
+        Path.unlink,
+        lambda path: path.write_text("black"),
+        lambda path: (path.unlink(), path.symlink_to("././a")),
+        lambda path: (path.unlink(), os.mkfifo(path)),
+        lambda path: shutil.rmtree(path.parents[1]),
+    ],
+)
+def test_a_changed_file_is_never_linked(client: Client, tmp_path: Path, harm: Callable, is_during: bool) -> None:
+    first = back_up(client, tmp_path).path
+    progress = Once(lambda: harm(first / "files/t/b"))
+    if not is_during:
+        progress.add(0)
+    assert check(back_up(client, tmp_path, progress).path).files == 2
+    with pytest.raises(BadBackup):
+        check(first)
+
+
+@pytest.mark.parametrize("name", ["files/t/a", "manifest"])
+def test_rot_is_found_and_then_fetched_again(client: Client, tmp_path: Path, name: str) -> None:
+    first = back_up(client, tmp_path).path
+    before = (first / name).stat()
+    with (first / name).open("r+b") as file:
+        file.write(b"X")
+    os.utime(first / name, ns=(before.st_atime_ns, before.st_mtime_ns))
+    back_up(client, tmp_path)
+    with pytest.raises(BadBackup, match=f"{name} is damaged"):
+        check(first)
+    assert check(back_up(client, tmp_path).path).files == 2
+
+
+def test_the_same_name_version_and_size_in_another_cluster_is_other_content(tmp_path: Path) -> None:
+    for content in (b"a" * 200_000, b"b" * 200_000):
+        with new_cluster() as client:
+            client.write("a", content)
+            assert (back_up(client, tmp_path).path / "files/a").read_bytes() == content
+
+
+def test_keep_spares_the_last_backup_with_files_and_other_entries(client: Client, tmp_path: Path) -> None:
+    foreign = {tmp_path / "2001-01-01T000000Z", tmp_path / "notes"}
+    for path in (*foreign, tmp_path / ".incomplete-0123456789abcdef/files"):
+        path.mkdir(parents=True)
+    back_up(client, tmp_path).path.rename(tmp_path / "2999-01-01T000000Z")  # The clock was wrong.
+    with_files = back_up(client, tmp_path).path
+    client.delete_all("t/")
+    back_up(client, tmp_path, keep=1)
+    empty = back_up(client, tmp_path, keep=1).path
+    assert {*tmp_path.iterdir()} == {*foreign, with_files, empty, tmp_path / "latest"}
+
+
+def test_a_small_disk_without_links(client: Client, exfat: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    client.write("t/A", b"upper")
+    client.write("t/why?", b"odd")
+    first, second = back_up(client, exfat), back_up(client, exfat)
+    assert (second.fetched_bytes, "were copied" in capsys.readouterr().out) == (0, True)
+    expected = everything(client)
+    client.truncate("t/b", 40 << 20)
+    with pytest.raises(OSError, match=r"No space|Input/output"):
+        back_up(client, exfat, keep=1)
+    assert {*exfat.iterdir()} == {first.path, second.path}
+    assert restored(second.path) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("restic"), reason="restic isn't installed")
+def test_the_manuals_lines_for_restic(tmp_path: Path) -> None:
+    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backups.md").read_text(), re.DOTALL)
+    saving, restoring = (next(it for it in blocks if f"restic {word}" in it) for word in ("backup", "restore"))
+    places = {"RESTIC_REPOSITORY": str(tmp_path / "restic"), "RESTIC_CACHE_DIR": str(tmp_path / "cache")}
+
+    def follow(lines: str, address: object) -> None:
+        lines = lines.replace("/backups/", f"{tmp_path}/")
+        lines = lines.replace("bin/fs", shlex.join(program_command("fs", "--servers", str(address))))
+        subprocess.run(["sh", "-ec", lines], env=program_environment() | places | {"RESTIC_PASSWORD": "x"}, check=True)
+
+    with standalone_server() as address, Client([address]) as client:
+        client.keep("k/")
+        client.write("k/a", b"red")
+        client.write("k/a", b"green")
+        expected = everything(client)
+        follow(f"restic init\n{saving}", address)
+    shutil.rmtree(tmp_path / "quintet")
+    with standalone_server() as address, Client([address]) as client:
+        follow(restoring, address)
+        assert everything(client) == expected
