@@ -17,6 +17,8 @@ from typing import Final
 from fileserver.model.answers import FINGERPRINT_BYTES, FilePage
 from fileserver.model.contents import pieces_of
 from fileserver.model.files import File, Name
+from fileserver.store.store import Store
+from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 _STEP_BYTES: Final = 1 << 20
 """How much is hashed before other connections get their turns."""
@@ -26,12 +28,14 @@ _EXTENT_BYTES: Final = 1024
 """Hashing this much takes as long as an extent."""
 
 
-def fingerprints_of(files: Sequence[tuple[Name, File]]) -> Generator[FilePage, None, dict[Name, bytes]]:
+def fingerprints_of(files: Sequence[tuple[Name, File]], store: Store) -> Generator[FilePage, None, dict[Name, bytes]]:
     """Return the fingerprint of each file, and yield an empty page after each step."""
     found, work = {}, 0
     for name, file in files:
+        # The row of a current version has neither date nor identity, but may have the same content as its file.
+        dated = file if file.modified_us else store.lookup(name.partition(SEPARATOR)[0]) or file
         # Loose bytes have a hash of their own, so that they can't pose as the description of an extent.
-        layout, loose, loose_bytes = sha256(b"%d %d;" % (file.identity, file.modified_us)), sha256(), 0
+        layout, loose, loose_bytes = sha256(b"%d %d;" % (dated.identity, dated.modified_us)), sha256(), 0
         for piece in pieces_of(file.content):
             if isinstance(piece, bytes):
                 loose.update(piece)

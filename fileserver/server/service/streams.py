@@ -254,7 +254,7 @@ class Streams:
 
     def _with_fingerprints(self, caller: Caller, query: Dump, page: FilePage, known: KnownContent) -> Stream:
         """Yield files after their fingerprints. Content that the client has is neither read nor sent."""
-        fingerprints = yield from fingerprints_of(page.files)
+        fingerprints = yield from fingerprints_of(page.files, self._store)
         for files in known.emptied(page.files, fingerprints, PAGE_BYTES):
             if readable := (yield from self._without_lost(caller, files)):
                 yield Fingerprints(b"".join([fingerprints[name] for name, _ in readable]))
