@@ -84,7 +84,7 @@ class TreeWriter:
                 record = self._save(name, file)
                 self._progress.add(record.size if record else 0)
                 line = record.encode() if record else b""
-                files.append((name, File(*file[:2], len(line), line, *file[4:])))
+                files.append((name, file._replace(size=len(line), content=line)))
             encoded = encode_dumped_files(FilePage(files, 0), with_details=True, with_origins=dump.head.has_origins)
             yield from loaded_pieces(tuple(encoded))
         lost = *dump.lost, *dump.lost_versions

@@ -74,7 +74,7 @@ class KnownContent:
         group: list[tuple[Name, File]] = []
         size = 0
         for name, file in files:
-            sent = File(*file[:2], 0, b"", *file[4:]) if fingerprints[name] in self else file
+            sent = file._replace(size=0, content=b"") if fingerprints[name] in self else file
             if group and size + sent.size > bytes_max:
                 yield group
                 group, size = [], 0
