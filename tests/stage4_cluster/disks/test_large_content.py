@@ -382,6 +382,8 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
     nightly, piped = tmp_path / "nightly", tmp_path / "piped"
     assert fs(cluster, "backup", str(nightly))[0] == 0
     complete = nightly.read_bytes()
+    into = "backup", "--into", str(tmp_path / "series"), "--keep", "1"
+    assert fs(cluster, *into)[0] == 0
     (tmp_path / "last").write_bytes(complete)
     assert fs(restored, "backup", "--overwrite", str(tmp_path / "last"))[0] == 0
     assert kept_beside(tmp_path / "last") == [complete], "a cluster that awaits its restore has no files"
@@ -409,6 +411,13 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
         assert kept_beside(nightly) == [complete]
     assert fs(copied, "backup", str(piped), "--overwrite")[0] == 0
     assert not kept_beside(piped)
+
+    assert fs(cluster, *into)[0] == 0, "the previous backup has the lost content"
+    whole = (tmp_path / "series/latest").resolve()
+    (whole / "files/a lost").unlink()
+    assert (fs(cluster, *into)[0], whole.exists()) == (5, True)
+    for name in ("b", "c-lost", "d"):
+        assert (tmp_path / "series/latest/files" / name).read_bytes() == files[name]
 
 
 async def test_content_that_is_still_in_the_log_needs_no_file(make_cluster: MakeCluster) -> None:
