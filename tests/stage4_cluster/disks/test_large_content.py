@@ -388,7 +388,8 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
     assert fs(restored, "backup", "--overwrite", str(tmp_path / "last"))[0] == 0
     assert kept_beside(tmp_path / "last") == [complete], "a cluster that awaits its restore has no files"
     blobs_of(cluster, 1)[0].unlink()
-    damage(blobs_of(cluster, 1)[-1])  # It has the end of its file, and the server hasn't noticed.
+    # This blob has the end of its file, and the server hasn't noticed.
+    damage([it for it in blobs_of(cluster, 1) if it.stat().st_size > 200_000][-1])
 
     command = program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", "-")
     done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False, cwd=ROOT)
