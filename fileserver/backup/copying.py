@@ -58,7 +58,7 @@ def _copy(dump: Dump, target: Client, progress: Progress) -> Copied:
         for name, file in dump:
             left_seconds = math.ceil(file.exptime(0) - (time.monotonic() - started_at)) if file.deadline_us else 0
             if left_seconds > 0 or not file.deadline_us:
-                yield Write(name, file.content, left_seconds, _with_mtime(file)), file.size
+                yield Write(name, file.content, left_seconds, with_mtime(file)), file.size
             del file  # Large content is dropped before the next is received.
 
     progress.start(dump.head.files)
@@ -68,10 +68,11 @@ def _copy(dump: Dump, target: Client, progress: Progress) -> Copied:
     return copied
 
 
-def _with_mtime(file: File) -> Attributes:
+def with_mtime(file: File, nanoseconds: str = "") -> Attributes:
     """Return a file's attributes with its date, if there is room: only a restore can set the date itself."""
     if not file.modified_us:
         return file.attributes
     seconds, microseconds = divmod(file.modified_us, MICROSECONDS)
-    attributes = tuple(sorted({MTIME_ATTRIBUTE: f"{seconds}.{microseconds:06}", **dict(file.attributes)}.items()))
+    date = f"{seconds}.{microseconds:06}{nanoseconds}"
+    attributes = tuple(sorted({MTIME_ATTRIBUTE: date, **dict(file.attributes)}.items()))
     return attributes if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX else file.attributes

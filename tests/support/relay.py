@@ -1,5 +1,6 @@
 """A TCP relay that shows what a client and a server exchange."""
 
+import math
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -15,10 +16,15 @@ class Relay:
         self.sent = bytearray()
         self.received_bytes = 0
         self._server = server
+        self._cut_at = math.inf
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = Address(*self._listener.getsockname())
         self._thread = threading.Thread(target=self._accept)
         self._thread.start()
+
+    def cut(self, after_bytes):
+        """Break the connection that is in use once this many more bytes have passed in either direction."""
+        self._cut_at = len(self.sent) + self.received_bytes + after_bytes
 
     def close(self):
         self._listener.shutdown(socket.SHUT_RDWR)
@@ -40,6 +46,10 @@ class Relay:
                     self.received_bytes += len(data)
                 else:
                     self.sent += data
+                if len(self.sent) + self.received_bytes > self._cut_at:
+                    self._cut_at = math.inf
+                    source.shutdown(socket.SHUT_RDWR)
+                    break
                 target.sendall(data)
         with suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)

@@ -24,7 +24,7 @@ from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for
 from fileserver.client.core.retries import OnlyAttempt, Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
 from fileserver.client.core.uploads import Upload
-from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
+from fileserver.client.errors import ClientError, DeniedError, GoneError, NoSuchFileError
 from fileserver.config import Address
 from fileserver.model.answers import DONE
 from fileserver.model.commands import Command, ImportFile, ImportVersion, Proposal, name_in
@@ -35,6 +35,7 @@ from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
 _BROKEN: Final = (NoReplyError, NoConnectionError)
+_QUERIES_AT_ONCE: Final = 64
 _IDLE_MAX: Final = 16
 """A connection that has carried a transfer is kept only if fewer than these are idle."""
 
@@ -116,6 +117,25 @@ class Session:
         if len(commands) > 1:  # A `Call` for each would make a restore a quarter slower.
             call.is_long, call.transfer = True, partial(_send_all, call, commands, self.name)
         return await self.perform(call)
+
+    async def ask_all(self, queries: Sequence[Query]) -> list[Reply | ClientError]:
+        """Return the reply to each query or its refusal, without waiting for each. Raises NotAppliedError."""
+        outcomes: list[Reply | ClientError] = []
+        for start in range(0, len(queries), _QUERIES_AT_ONCE):
+            calls = [*map(Call, queries[start : start + _QUERIES_AT_ONCE])]
+            retries = Retries(self.driver, self.servers.addresses, self.timeout_seconds, self._patience, False)
+            for call in calls:
+                call.retries = retries
+            await self.attempt(calls, retries)
+            for call in calls:
+                if call.error is None or isinstance(call.error, NoSuchFileError):
+                    outcomes.append(call.error or call.reply)
+                    continue
+                try:
+                    outcomes.append(await self.call(call.request))
+                except (NoSuchFileError, GoneError, DeniedError) as refusal:
+                    outcomes.append(refusal)
+        return outcomes
 
     async def download(self, query: Query) -> Download:
         """Begin to receive a reply that may be large or endless, on a connection of its own. Close the result.

@@ -20,7 +20,7 @@ from fileserver.client.core.downloads import Loan, Release
 from fileserver.client.core.failures import AttemptError, NoReplyError, NotAServerError
 from fileserver.client.core.messages import LONG_BYTES, Reply, encode, successful
 from fileserver.client.core.stream import joined
-from fileserver.model.commands import Proposal
+from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Attributes
 from fileserver.protocol.details import encode_attributes
 from fileserver.protocol.requests import Commit, More, Trailer
@@ -72,6 +72,15 @@ class Upload(Loan):
         """Send the next piece of the content. An empty one only looks whether the server has refused the change."""
         try:
             await (self._collect(piece) if self._size_bytes is None else self._send([piece], 0))
+        except AttemptError as failure:
+            raise self._fail(failure) from failure
+
+    async def add(self, command: Command) -> None:
+        """Add a command to the transaction. The pieces that follow are its content."""
+        assert self._size_bytes is None, "only content of unknown size can end at any point"
+        try:
+            await self._send_collected()
+            await self._send(encode(Proposal((command,))), 1)
         except AttemptError as failure:
             raise self._fail(failure) from failure
 

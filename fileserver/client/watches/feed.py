@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable
+from itertools import islice
 from typing import Final
 
 from fileserver.client.results import Change, watched
@@ -92,6 +93,11 @@ class Feed:
         change = self.changes.popleft()
         self.transactions -= change.ends_transaction
         return change
+
+    def next_transaction(self) -> tuple[Change, ...]:
+        """Return what `take_transaction` would, without removing it."""
+        count = next(count for count, change in enumerate(self.changes, 1) if change.ends_transaction)
+        return tuple(islice(self.changes, count))
 
     def take_transaction(self) -> tuple[Change, ...]:
         """Remove and return the changes up to the end of the first of the `transactions`."""

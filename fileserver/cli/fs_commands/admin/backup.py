@@ -335,13 +335,29 @@ def told_how_far(bar: Bar, targets: tuple[Address, ...] = ()) -> Iterator[None]:
     help="Servers of the other cluster, separated by commas or spaces.",
 )
 @click.option("--to-ca", type=PathOption(), metavar="FILE", help="The authority of that cluster.  [default: --ca]")
+@click.option("--to-cert", type=PathOption(), metavar="FILE", help="A client certificate with its key, for --to-ca.")
+@click.option("--follow", is_flag=True, help="Send only differences, and keep sending changes until stopped.")
+@click.option("--delete", is_flag=True, help="With --follow, delete the files there that this cluster doesn't have.")
+@JSON
 @click.pass_context
-def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_ca: str | None) -> None:
+def copy(
+    context: click.Context,
+    prefix: str,
+    targets: tuple[Address, ...],
+    to_ca: str | None,
+    to_cert: str | None,
+    follow: bool,
+    delete: bool,
+    as_json: bool,
+) -> None:
     """Copy the files whose names begin with PREFIX to another running cluster.
 
     Files of the same names are replaced there, and others stay. The copies get new versions, and expire when the
     originals do. They keep their attributes, and the original's date in the attribute mtime. Changes made during the
     copy aren't copied, nor are users, quotas, rules, kept versions and the settings of buckets.
+
+    With --follow, the other cluster becomes a standby. It gets each change and the rules that keep versions, and the
+    output says how far it is behind.
 
     If that cluster has users, sign in there with QUINTET_TO_USER and QUINTET_TO_TOKEN.
     """
@@ -349,18 +365,30 @@ def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_c
         raise click.UsageError("--to names no server")
     if same := {*targets}.intersection(context.obj["servers"]):
         fail(f"--to: {same.pop()} belongs to the cluster to copy from: use --servers to name that")
+    if to_cert and not to_ca:
+        raise click.UsageError("--to-cert needs --to-ca")
+    if delete and not follow:
+        raise click.UsageError("--delete needs --follow")
     bar = Bar("copying")
     with (
         explained_errors(),
         told_how_far(bar, targets),
-        bar.shown(),
+        nullcontext() if follow else bar.shown(),
         bulk_client(context) as source,
-        bulk_client(context, targets, None if to_ca is None else TlsFiles(ca=to_ca)) as target,
+        bulk_client(context, targets, None if to_ca is None else TlsFiles(to_cert, ca=to_ca)) as target,
     ):
+        if follow:
+            from fileserver.cli.fs_commands.admin import standby  # noqa: PLC0415 - it takes time, and few need it
+
+            standby.follow(source, target, os.fsencode(prefix), deletes=delete, as_json=as_json)
+            return
         copied = copy_files(source, target, os.fsencode(prefix), bar)
     expired_count = bar.expected - copied.files - len(copied.lost)
     expired = f"; {expired_count:,} expired in the meantime" if expired_count > 0 else ""
-    print(f"{_count(copied.files, 'file')} copied{expired}")
+    if as_json:
+        print_json(copied=copied.files, expired=max(expired_count, 0))
+    else:
+        print(f"{_count(copied.files, 'file')} copied{expired}")
     if copied.has_left_rules:
         warn("rules, kept versions and the settings of buckets weren't copied: only backup and restore move these")
     _fail_if_lost(copied.lost, "copied")
