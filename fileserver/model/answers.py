@@ -50,6 +50,7 @@ class Excerpt:
     content: Content
     with_details: bool = False
     with_identity: bool = False
+    with_flags: bool = False
 
 
 @value

@@ -32,6 +32,8 @@ class ReadRange:
     """Whether the answer has the date and the attributes."""
     with_identity: bool = False
     """Whether it also has the identity, which servers before release 0.4.0 can't be asked for."""
+    with_flags: bool = False
+    """Whether the attributes include memcached's flags. This needs a `version`, and a server of release 0.5.0."""
 
 
 @value

@@ -166,9 +166,11 @@ def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - on
             return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us)]))
         case FoundVersion(version, clock_us):
             return b"".join(_sized(b"VERSION", [encode_version(version, clock_us)]))
-        case Excerpt(file, clock_us, content, with_details, with_identity):
+        case Excerpt(file, clock_us, content, with_details, with_identity, with_flags):
             numbers = file.version, size_of(content), file.exptime(clock_us), file.size
             details = _details(file) if with_details else b""
+            if with_flags:
+                details = b" =%d%b" % (flags_of(file.attributes), details)
             if with_identity:
                 details = b" #%d%b" % (file.identity, details)
             return _with_content(b"CONTENTS %d %d %d %d%b\r\n" % (*numbers, details), content)

@@ -149,8 +149,8 @@ def _items(buffer: ReplyBuffer) -> Iterator[Item | None]:
     """Yield the items of all replies. The functions for single replies return their last item instead."""
     while True:
         if record := buffer.record(_CONTENTS_LINE):  # A shortcut for the most frequent reply with content.
-            (version, size, exptime, file_size, identity, date, encoded), content = record
-            yield _contents(version, size, exptime, file_size, identity, date, encoded, content)
+            (version, size, exptime, file_size, identity, flags, date, encoded), content = record
+            yield _contents(version, size, exptime, file_size, identity, flags, date, encoded, content)
             continue
         if (line := buffer.line()) is None:
             yield None
@@ -320,15 +320,17 @@ def _contents(
     exptime: bytes,
     file_size: bytes,
     identity: bytes,
+    flags: bytes,
     date: bytes,
     encoded: bytes,
     content: bytes,
 ) -> Contents | Excerpt:
     if file_size:
         attributes = parse_attributes(encoded) if encoded else ()
+        attributes = with_flags(int(flags), attributes) if flags else attributes
         origin = Origin(int(identity)).packed if identity and identity != version else ()
         file = File(int(version), int(exptime) * MICROSECONDS, int(file_size), b"", attributes, int(date or 0), origin)
-        return Excerpt(file, 0, content, bool(date), bool(identity))
+        return Excerpt(file, 0, content, bool(date), bool(identity), bool(flags))
     return Contents(as_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0, ())), 0)
 
 
@@ -444,7 +446,7 @@ def _partly_known(version: bytes, date: bytes, _size: bytes, content: bytes) -> 
 _FORMS: Final = {
     b"OK": _Form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
     b"QUEUED": _Form(b"QUEUED", Queued),
-    b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ @<n> <json>]", _contents, is_file=True),
+    b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ =<n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),
     b"INFO": _Form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0)),
     b"VERSION": _Form(b"VERSION <size>", lambda _size, line: FoundVersion(parse_version(line), 0)),

@@ -127,7 +127,7 @@ class Reader:
                     return found
                 content = self._range_of(found.file, query)
                 file = self._dated(query.name, found.file)
-                return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity)
+                return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity, query.with_flags)
             case Locate():
                 return self._locate(caller, query)
             case ReadEntry():

@@ -90,6 +90,7 @@ def test_a_reused_number_can_get_the_result_of_any_other_request() -> None:
     [
         (answers.DONE, b"OK\r\n"),
         (answers.Metadata(FILE, 1), b"STAT 3 5 10\r\n"),
+        (answers.Excerpt(FILE, 1, b"el", True, with_flags=True), b"CONTENTS 3 2 10 5 =0 @0 {}\r\nel\r\n"),
         (answers.Excerpt(FILE, 1, b"el"), b"CONTENTS 3 2 10 5\r\nel\r\n"),
         (answers.Entry(EVENT), b"ENTRY 3 append 2 a\r\nlo\r\n"),
         (answers.Status({"id": 1}), b'STATUS 9\r\n{"id": 1}\r\n'),
