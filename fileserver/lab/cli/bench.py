@@ -42,6 +42,7 @@ from fileserver.lab.cli.bench_patches import patches
 from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
 from fileserver.lab.cli.bench_scale import scale
+from fileserver.lab.cli.bench_standby import standby
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
 from fileserver.local_cluster.launcher import NotReady
@@ -59,6 +60,7 @@ _OTHERS = {
     "scale": scale,
     "patches": patches,
     "backup": backup,
+    "standby": standby,
     "mount": mount,
 }
 _READ_PERCENTS = {"write": 0, "read": 100, "mixed": READ_PERCENT_MIXED}
@@ -190,7 +192,8 @@ def measure_one(
     Instead of KIND, there can be a command: "suite" measures many loads, "steps" the steps of a request, "profile"
     where the servers' time goes, "redis" a Redis server for comparison, "disk" the disk alone, "large-files" more
     content than fits in memory, "scale" how costs grow with the files, "patches" random writes into one file,
-    "backup" backups, and "mount" programs that use a mount. See bin/bench suite --help and so on.
+    "backup" backups, "standby" the delay of copy --follow, and "mount" programs that use a mount.
+    See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":
