@@ -117,7 +117,11 @@ class Pair:
             ours = fetch(self.source, ((name, page.originals[name].version) for name in some), BLOCK_BYTES)
             theirs = fetch(self.target, ((name, page.copies[name].version) for name in some.values()), BLOCK_BYTES)
             for name, original in ours.items():
-                if (copy := theirs.get(some[name])) and copy.content == original.content:
+                if (
+                    (copy := theirs.get(some[name]))
+                    and copy.content == original.content
+                    and looks_alike(original, copy)
+                ):
                     same[name] = b""
         for name in copy_names.keys() - small:
             with suppress(GoneError, NoSuchFileError):

@@ -188,10 +188,10 @@ class Standby:
     def _can_join(self, changes: Sequence[Change], size_bytes: int) -> bool:
         if changes[0].what == "reset" or len(self._wanted) + len(changes) > _JOINED_FILES_MAX:
             return False
-        if size_bytes > min(_JOINED_BYTES_MAX, self._sender.max_file_bytes):
-            return all(each.name in self._wanted for each in changes) and self.behind_seconds > _HURRY_SECONDS
+        if size_bytes > self._sender.max_file_bytes:
+            return False
         skips_kept = any(each.name in self._wanted and each.name.startswith(self._rules.prefixes) for each in changes)
-        return not skips_kept or self.behind_seconds > _HURRY_SECONDS
+        return (size_bytes <= _JOINED_BYTES_MAX and not skips_kept) or self.behind_seconds > _HURRY_SECONDS
 
     def _take_all(self) -> None:
         """Take all transactions up to now."""

@@ -6,12 +6,13 @@ from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from typing import Final
 
-from fileserver.client import Client, ClientError, GoneError, NoSuchFileError
+from fileserver.client import BadRequestError, Client, ClientError, GoneError, NoSuchFileError
 from fileserver.client.session import expect, files_in, run
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
 from fileserver.model.queries import ListFiles, ReadRange
+from fileserver.model.values import replace
 
 BLOCK_BYTES: Final = 64 * 1024
 """Larger files are compared and patched in blocks of this size. Others are sent whole."""
@@ -20,9 +21,15 @@ DIGEST_BYTES: Final = 16
 
 def fetch(client: Client, versions: Iterable[tuple[Name, int | None]], length: int = 0) -> dict[Name, File]:
     """Return those of these versions that can be read, with their first bytes. None stands for the current version."""
-    queries = [ReadRange(name, 0, length, version, with_details=True) for name, version in versions]
+    queries = [
+        ReadRange(name, 0, length, version, with_details=True, with_flags=bool(version)) for name, version in versions
+    ]
+    try:
+        replies = run(client.session.ask_all(queries))
+    except BadRequestError:  # Release 0.4.0 finds one field too many.
+        replies = run(client.session.ask_all([replace(query, with_flags=False) for query in queries]))
     files = {}
-    for query, reply in zip(queries, run(client.session.ask_all(queries)), strict=True):
+    for query, reply in zip(queries, replies, strict=True):
         if isinstance(reply, NoSuchFileError | GoneError):
             continue
         if isinstance(reply, ClientError):
@@ -35,7 +42,9 @@ def fetch(client: Client, versions: Iterable[tuple[Name, int | None]], length: i
 
 def current(client: Client, names: Iterable[Name], length: int = 0) -> dict[Name, File]:
     """Return those of these files that exist, with their first bytes."""
-    return fetch(client, ((name, None) for name in names), length)
+    files = fetch(client, ((name, None) for name in names), length)
+    flagged = fetch(client, ((name, file.version) for name, file in files.items()))  # Flags come only with a version.
+    return {name: file._replace(attributes=flagged.get(name, file).attributes) for name, file in files.items()}
 
 
 def listed(client: Client, prefix: Name, start: Name, limit: int) -> dict[Name, File]:

@@ -38,6 +38,7 @@ from fileserver.model.files import (
     File,
     Name,
     attributes_bytes,
+    flags_of,
 )
 
 _PATCHED_BYTES_MAX: Final = 32 << 20
@@ -100,6 +101,8 @@ class Sender:
         for start in range(0, len(written) or 1, TRANSACTION_COMMANDS_MAX):
             some = {name: wanted[name] for name in written[start : start + TRANSACTION_COMMANDS_MAX]}
             originals = self._originals(some, takes_latest=takes_latest, is_exact=fits)
+            flagged = [name for name, file in originals.items() if flags_of(file.attributes)]
+            self._send_flagged({name: originals.pop(name) for name in flagged})
             spare = TRANSACTION_COMMANDS_MAX - len(some) - len(deletions) if fits else None
             steps = [*self._steps(originals, some, bases, spare)]
             if start + len(some) == len(written):  # Deletions come last, so that a renamed file is never missing.
@@ -120,6 +123,21 @@ class Sender:
             raise GoneError(max(wanted[name].version for name in lost) + 1)
         return files | current(self._pair.source, lost, BLOCK_BYTES)
 
+    def _send_flagged(self, originals: Mapping[Name, File]) -> None:
+        """Write files that have memcached's flags, which a transaction can't set."""
+        session = self._pair.target.session
+        if small := [_write_of(name, file) for name, file in originals.items() if file.size <= BLOCK_BYTES]:
+            with naming():
+                run(session.call_idempotent(small))
+        for name, file in originals.items():
+            if file.size > BLOCK_BYTES:
+                with naming(name.decode()), run(session.upload([_write_of(name, file)], file.size)) as upload:
+                    for block in blocks(self._pair.source, name, file):
+                        run(upload.send(block))
+                    run(upload.commit())
+            self._pair.matches.pop(name, None)
+            self._on_sent(name, file)
+
     def _steps(
         self,
         originals: Mapping[Name, File],
@@ -139,9 +157,7 @@ class Sender:
                 if patches_max >= 0 and (base or name in copies):
                     step = self._patched(name, original, wanted[name], base or (name, copies[name]), patches_max)
             if step is None:
-                content = b"" if is_large else original.content
-                write = Write(name, content, original.exptime(0), copied_attributes(original))
-                yield _Step(name, original, [write], original.size, is_streamed=is_large)
+                yield _Step(name, original, [_write_of(name, original)], original.size, is_streamed=is_large)
                 continue
             spare_bytes -= step.size_bytes
             if spare_commands is not None:
@@ -245,6 +261,12 @@ class Sender:
             pair.matches[name] = Match(file.version, version, same[name])
             self._on_sent(name, file)
         return True
+
+
+def _write_of(name: Name, original: File) -> Write:
+    """Return the command that makes a copy. Large content is left to be streamed."""
+    content = b"" if original.size > BLOCK_BYTES else original.content
+    return Write(name, content, original.exptime(0), copied_attributes(original))
 
 
 def _likenesses(name: Name, file: File) -> tuple[object, ...]:

@@ -1,0 +1,243 @@
+"""A standby between two servers without Raft."""
+
+import os
+import random
+from contextlib import ExitStack, closing, suppress
+from itertools import count
+
+import pytest
+
+from fileserver.backup.standby.following import WrongSource
+from fileserver.client import Client, NoSuchFileError
+from fileserver.client.session import run
+from fileserver.model.commands import ANY_VERSION, Proposal, SetTags, Write
+from fileserver.model.files import flags_of, with_flags
+from fileserver.model.queries import Dump
+from tests.support.programs import invoke, one_line
+from tests.support.relay import Relay
+from tests.support.standbys import catch_up, files_of, following, step_until
+from tests.support.without_raft import server_without_raft
+
+LARGE = os.urandom(2**20 + 5)
+_FOLDERS = count()
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with server_without_raft() as ours, server_without_raft(max_file_bytes=4 << 20) as theirs:
+        yield ours, theirs
+
+
+@pytest.fixture
+def relays(servers):
+    with closing(Relay(servers[0].address())) as ours, closing(Relay(servers[1].address())) as theirs:
+        yield ours, theirs
+
+
+@pytest.fixture
+def source(relays):
+    with Client([relays[0].address]) as client:
+        yield client
+
+
+@pytest.fixture
+def target(relays):
+    with Client([relays[1].address]) as client:
+        yield client
+
+
+@pytest.fixture
+def top():
+    return f"folder{next(_FOLDERS)}/"
+
+
+def write_many(client, prefix, files):
+    run(client.session.call_idempotent([Write(f"{prefix}{n}".encode(), b"%d" % n) for n in range(files)]))
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+def test_files_are_deleted_only_if_asked_and_only_within_the_prefix(source, target, top, deletes):
+    source.write(top + "in/a b", "1"), source.write(top + "ours", "1")
+    target.write(top + "in/extra", "1"), target.write(top + "theirs", "1")
+    with following(source, target, top + "in/", deletes=deletes) as standby:
+        catch_up(standby, source)
+        source.rename(top + "in/a b", top + "in/c")
+        catch_up(standby, source)
+    left = ["in/c", "theirs"] if deletes else ["in/a b", "in/c", "in/extra", "theirs"]
+    assert [*files_of(target, top)] == [top + name for name in left]
+
+
+def test_a_new_start_finds_changes_that_keep_size_and_date_and_sends_nothing_else(source, target, top, relays):
+    with source.transaction() as changes:
+        changes.write(top + "a", "a"), changes.write(top + "b", "b"), changes.write(top + "large", LARGE)
+        for name in ("dated", "same"):
+            changes.write(top + name, "1", attributes={"mtime": "5"})
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+    source.rename(top + "a", top + "b")
+    source.write(top + "dated", "2", attributes={"mtime": "5"})
+    before = sum(relay.received_bytes for relay in relays)
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+    assert (standby.position.copied, standby.position.deleted) == (2, 1)
+    assert sum(relay.received_bytes for relay in relays) - before < 100_000
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_edits_and_renames_of_a_large_file_send_little(source, target, top, relays):
+    source.write(name := top + "large", LARGE, attributes={"old": "1"})
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        for change, *arguments in [
+            (source.patch, 300_000, "x"),
+            (source.append, "more"),
+            (source.truncate, 900_000),
+            (source.set_attributes, {"old": "", "new": "2"}),
+            (source.rename, top + "moved"),
+        ]:
+            sent, read = len(relays[1].sent), relays[0].received_bytes
+            change(name, *arguments)
+            catch_up(standby, source)
+            assert len(relays[1].sent) - sent < 80_000
+            assert change != source.append or relays[0].received_bytes - read < 80_000
+            assert files_of(target, top) == files_of(source, top)
+
+
+def test_large_transactions_arrive_as_one(source, target, top):
+    write_many(source, top + "old/", 1100)
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        watch = target.watch(top, with_content=False)
+        with source.transaction() as changes:
+            changes.write(top + "a", LARGE), changes.write(top + "b", "b"), changes.write(top + "c", LARGE[::-1])
+        source.rename_all(top + "old/", top + "new/")
+        source.delete_all(top + "new/")
+        catch_up(standby, source)
+    assert [len(watch.wait_for_transaction(30)) for _ in range(3)] == [3, 2200, 1100]
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_what_no_watch_shows_is_repaired(source, target, top):
+    for name in ("renewed", "tagged", "edited", "removed"):
+        source.write(top + name, "1", expires_in_seconds=1000)
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        assert 900 < target.stat(top + "renewed").expires_in_seconds <= 1000
+        source.touch(top + "renewed", 0)
+        run(source.session.call(Proposal((SetTags(f"{top}tagged".encode(), ANY_VERSION, b"a=b"),))))
+        target.patch(top + "edited", 0, "2"), target.delete(top + "removed"), target.write(top + "added", "1")
+        step_until(standby, lambda: files_of(target, top) == files_of(source, top))
+
+
+def test_a_version_that_is_already_replaced_arrives_with_its_attributes_and_expiry(source, target, top):
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        source.write(top + "a", "1", expires_in_seconds=1000, attributes={"kind": "first"})
+        first = files_of(source, top)
+        write_many(source, top + "others/", 600), source.write(top + "a", "2")
+        step_until(standby, lambda: target.exists(top + "a"))
+    assert files_of(target, top + "a") == first
+
+
+@pytest.mark.parametrize("size", [1, 70_000])
+def test_memcached_flags_arrive(source, target, top, size):
+    name = f"{top}key".encode()
+    run(source.session.call_idempotent([Write(name, LARGE[:size], 0, with_flags(7))]))
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+    with run(target.session.download(Dump(name))) as dump:
+        assert flags_of(run(dump.receive()).files[0][1].attributes) == 7
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_a_mistake_can_be_undone_in_the_standby_even_if_the_rule_was_shortened(source, target, top):
+    source.write(name := top + "in/price", "good")
+    warnings = []
+    with following(source, target, top + "in/", warn=warnings.append) as standby:
+        catch_up(standby, source)
+        source.keep(top, days=30), source.write(name, "bad")
+        catch_up(standby, source)
+        source.keep(top, days=1, versions=1), source.delete(name), source.purge_all(top)
+        catch_up(standby, source)
+    assert [(rule.prefix.decode(), rule.days, rule.versions) for rule in target.rules(top)] == [(top + "in/", 30, None)]
+    assert ["keeps more than ours" in each for each in warnings] == [True]
+    oldest = target.versions(name)[-1]
+    assert oldest.is_kept
+    assert target.read(name, version=oldest.version).content == b"good"
+
+
+def test_a_refused_file_is_named_and_holds_up_the_others_until_it_is_gone(source, target, top):
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        source.write(top + "huge", LARGE * 5), source.write(top + "later", "1")
+        step_until(standby, lambda: standby.position.problem)
+        assert top + "huge" in standby.position.problem
+        source.delete(top + "huge")
+        catch_up(standby, source)
+    assert [*files_of(target, top)] == [top + "later"]
+
+
+def test_an_empty_source_deletes_only_what_it_is_known_to_have_had(source, target, top):
+    target.write(top + "a", "1")
+    with following(source, target, top) as standby, pytest.raises(WrongSource):
+        catch_up(standby, source)
+    assert target.exists(top + "a")
+    source.write(top + "a", "1"), source.delete(top + "a")
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+    assert not target.exists(top + "a")
+
+
+def test_mistakes_in_the_command(servers):
+    command = "fs", "--servers", servers[0].servers[0], "copy", "--to"
+    assert "--delete needs --follow" in invoke(*command, servers[1].servers[0], "--delete").stderr.decode()
+    assert "belongs to the cluster to copy from" in one_line(invoke(*command, servers[0].servers[0], "--follow"))
+
+
+def _change_randomly(client, top, chance):
+    with suppress(NoSuchFileError), client.transaction() as changes:
+        for _ in range(chance.randint(1, 3)):
+            name, other = (top + each for each in chance.sample(["a", "b", "c d", "é/f"], 2))
+            content = chance.randbytes(chance.choice([0, 3, 3, 65_536, 70_000, 200_000]))
+            attributes = chance.choice([{}, {"mtime": "1"}, {"empty": ""}, {"kind": str(chance.random())}])
+            if chance.random() < 0.3:
+                changes.write(name, content, attributes=attributes, expires_in_seconds=chance.choice([0, 9000]))
+                continue
+            change, *arguments = chance.choice([
+                (changes.append, content), (changes.append, content), (changes.patch, chance.randrange(150_000), "x"),
+                (changes.truncate, len(content)), (changes.rename, other), (changes.copy, other), (changes.delete,),
+                (changes.set_attributes, {"kind": "new"}),
+            ])  # fmt: skip
+            change(name, *arguments)
+
+
+@pytest.mark.parametrize(("seed", "history_bytes"), [(1, 64 << 20), (2, 300_000)])
+def test_the_standby_only_ever_shows_instants_of_the_source_in_their_order(servers, top, seed, history_bytes):
+    """Meanwhile the standby is restarted, its connections are cut, and the history moves on."""
+    chance = random.Random(seed)
+    with ExitStack() as stack, ExitStack() as running:
+        server = stack.enter_context(server_without_raft(history_bytes=history_bytes))
+        relays = [stack.enter_context(closing(Relay(each.address()))) for each in (server, servers[1])]
+        clients = [stack.enter_context(Client([relay.address])) for relay in relays]
+        source, target = (stack.enter_context(Client(each.servers)) for each in (server, servers[1]))
+        source.write(top + "stays", "1")
+        instants = [{}, files_of(source, top)]
+        standby = running.enter_context(following(*clients, top))
+        for _ in range(30):
+            fault = chance.random()
+            if fault < 0.3:
+                chance.choice(relays).cut(after_bytes=chance.choice([0, 200, 50_000]))
+            for _ in range(chance.randint(1, 5)):
+                _change_randomly(source, top, chance)
+                instants.append(files_of(source, top))
+            if fault < 0.1:
+                write_many(source, "elsewhere/", 2500)
+            if fault > 0.9:
+                running.close()
+                standby = running.enter_context(following(*clients, top))
+            standby.step()
+            shown = files_of(target, top)
+            assert shown in instants
+            del instants[: instants.index(shown)]
+        catch_up(standby, source)
+        assert files_of(target, top) == instants[-1]
