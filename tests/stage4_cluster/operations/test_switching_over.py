@@ -1,0 +1,126 @@
+"""``bin/fs copy --follow`` between real clusters, as docs/standby.md describes it."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from fileserver.backup.standby.following import WrongSource
+from fileserver.client import Client
+from fileserver.testing import cluster
+from tests.support.processes import Process
+from tests.support.standbys import catch_up, files_of, following, step_until
+
+GUIDE = Path(__file__).parents[3] / "docs/standby.md"
+
+
+class Site:
+    """A cluster with its own authority and admin."""
+
+    def __init__(self, servers, user):
+        self.servers, self.user = servers, user
+        self.client = Client(servers.servers, tls=servers.tls, auth=servers.operator, timeout_seconds=60)
+        self.token = self.client.users.add(user, admin=[""])
+
+
+@contextmanager
+def copying(line, source, target):
+    """Run a line of the guide, and yield a function that waits until it reports the source's version."""
+    environment = {"USER": source.user, "TOKEN": source.token, "TO_USER": target.user, "TO_TOKEN": target.token}
+    options = "--ca", str(source.servers.tls.ca), *shlex.split(line), "--to-ca", str(target.servers.tls.ca), "--json"
+    with Process(
+        [sys.executable, "-m", "fileserver.cli", "fs", *options],
+        env=os.environ | {f"QUINTET_{key}": value for key, value in environment.items()},
+        stdout=subprocess.PIPE,
+    ) as process:
+
+        def caught_up():
+            version = source.client.status()["version"]
+            report = next(each for each in map(json.loads, process.stdout) if each["version"] == version)
+            assert files_of(target.client) == files_of(source.client)
+            assert report["behind_seconds"] >= 0
+            return report["copied"], report["deleted"]
+
+        yield caught_up
+        process.terminate()
+        assert process.wait(30) == 0
+
+
+@pytest.mark.slow
+def test_switching_over_and_back_by_the_guide():
+    with cluster(tls=True) as first, cluster(tls=True) as second:
+        main, standby = Site(first, "anna"), Site(second, "bert")
+        guide = GUIDE.read_text().replace("$MAIN", first.servers[0]).replace("$STANDBY", second.servers[0])
+        forth, back = re.findall(r"^bin/fs (.*)", guide, re.MULTILINE)
+        with main.client, standby.client:
+            main.client.keep("shop/", days=30)
+            main.client.write("shop/photo", os.urandom(5 << 20), attributes={"content-type": "image/png"})
+            with copying(forth, main, standby) as caught_up:
+                assert caught_up() == (1, 0)
+                for price, servers in enumerate((first, second)):
+                    servers.kill(), servers.restart()
+                    main.client.write("shop/price", str(price))
+                    caught_up()
+            main.client.write("shop/too-late", "1")
+            first.kill()
+
+            standby.client.revert("shop/price", standby.client.versions("shop/price")[-1].version)
+            standby.client.write("shop/order", "1")
+
+            first.restart()
+            with copying(back, standby, main) as caught_up:
+                assert caught_up() == (2, 1)
+            assert main.client.read("shop/price").content == b"0"
+            with copying(forth, main, standby) as caught_up:
+                assert caught_up() == (0, 0)
+
+
+def _replace_by_an_empty_one(servers):
+    servers.kill()
+    for directory in filter(Path.is_dir, servers.directory.iterdir()):
+        shutil.rmtree(directory)
+        directory.mkdir(0o700)
+    servers.restart()
+
+
+def test_a_new_standby_is_filled_and_a_new_source_is_refused():
+    with cluster() as first, cluster() as second, Client(second.servers) as target, Client(first.servers) as source:
+        with pytest.raises(WrongSource, match="cluster to copy from"), following(source, source):
+            pass
+        source.write("a", "1"), source.write("b", "2")
+        files = files_of(source)
+        with following(source, target) as standby:
+            catch_up(standby, source)
+            _replace_by_an_empty_one(second)
+            step_until(standby, lambda: files_of(target) == files)
+            _replace_by_an_empty_one(first)
+            with pytest.raises(WrongSource, match="replaced"):
+                step_until(standby, lambda: False)
+        with Client(first.servers) as new:
+            new.write("heartbeat", "1")
+            with following(new, target) as standby, pytest.raises(WrongSource, match="empty or new"):
+                catch_up(standby, new)
+        assert files_of(target) == files
+
+
+def test_a_user_who_may_read_less_deletes_no_more():
+    with (
+        cluster() as first,
+        cluster() as second,
+        Client(first.servers, auth=first.operator) as admin,
+        Client(second.servers) as target,
+    ):
+        admin.users.add("root", admin=[""])
+        admin.write("open/a", "1"), admin.write("secret/a", "1")
+        with Client(first.servers, auth=("reader", admin.users.add("reader", read=["open/"]))) as reader:
+            for source in (admin, reader):
+                with following(source, target) as standby:
+                    catch_up(standby, admin)
+        assert [*files_of(target)] == ["open/a", "secret/a"]
