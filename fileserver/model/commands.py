@@ -31,6 +31,8 @@ SAME_LIMIT: Final = -1
 FLUSHED_AT_ONCE: Final = 1000
 """The most files that one `Flush` deletes, which takes a few milliseconds."""
 TRANSACTION_COMMANDS_MAX: Final = 1000
+TRANSACTION_ATTRIBUTES_MAX: Final = 25_000
+"""Every server checks all of a transaction's attributes in one step."""
 BY_PREFIX_FILES_MAX: Final = 5000
 """The most files that one proposal can rename or delete by prefix. The server does nothing else meanwhile."""
 ZEROS_MAX: Final = 16 << 30

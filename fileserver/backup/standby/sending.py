@@ -19,6 +19,7 @@ from fileserver.client.arguments import patch_command, truncate_command
 from fileserver.client.session import expect, run
 from fileserver.model.commands import (
     BY_PREFIX_FILES_MAX,
+    TRANSACTION_ATTRIBUTES_MAX,
     TRANSACTION_COMMANDS_MAX,
     Check,
     Command,
@@ -43,8 +44,6 @@ from fileserver.model.files import (
 
 _PATCHED_BYTES_MAX: Final = 32 << 20
 """Patches wait in memory for their transaction. Beyond this, files are streamed whole."""
-_ATTRIBUTES_MAX: Final = 25_000
-"""A server's limit for one transaction."""
 _COMMANDS_AROUND_PATCHES: Final = 5
 
 
@@ -200,7 +199,7 @@ class Sender:
             if group and (
                 commands + len(step.commands) > TRANSACTION_COMMANDS_MAX
                 or size_bytes + step.size_bytes > self.max_file_bytes
-                or attributes + own_attributes > _ATTRIBUTES_MAX
+                or attributes + own_attributes > TRANSACTION_ATTRIBUTES_MAX
             ):
                 yield group
                 group, commands, size_bytes, attributes = [], 0, 0, 0

@@ -10,6 +10,7 @@ from typing import Final
 
 from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import (
+    TRANSACTION_ATTRIBUTES_MAX,
     TRANSACTION_COMMANDS_MAX,
     Append,
     Cas,
@@ -35,8 +36,6 @@ from fileserver.server.service.staging_memory import MEMORY_FULL, StagingMemory
 
 METADATA_BYTES_MAX: Final = 16 << 20
 """Names and attributes can't be staged in pieces. This is enough for the longest ones in every request."""
-ATTRIBUTES_MAX: Final = 25_000
-"""Every server checks all of a transaction's attributes in one step."""
 _NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
 _TOO_MANY_ATTRIBUTES: Final = "the transaction has too many attributes; split it"
 
@@ -105,7 +104,7 @@ class Transaction:
             return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
         metadata_bytes = metadata_bytes_in(command)
         self._attributes += len(getattr(command, "attributes", ()))
-        if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX or self._attributes > ATTRIBUTES_MAX:
+        if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX or self._attributes > TRANSACTION_ATTRIBUTES_MAX:
             return self._refuse(_TOO_MANY_ATTRIBUTES)
         # With a staging, even an empty write may get small content by `more`, which stays in memory.
         needs_memory = bool(size or metadata_bytes or self._staging)
@@ -175,7 +174,9 @@ class Transaction:
                 self._metadata_bytes += size
                 self._hold(size)
                 self._attributes += len(attributes) - len(command.attributes)
-                is_too_large = self._metadata_bytes > METADATA_BYTES_MAX or self._attributes > ATTRIBUTES_MAX
+                is_too_large = (
+                    self._metadata_bytes > METADATA_BYTES_MAX or self._attributes > TRANSACTION_ATTRIBUTES_MAX
+                )
                 return self._refuse(_TOO_MANY_ATTRIBUTES) if is_too_large else None
         return self._refuse("trailer must follow write, cas or upload-part")
 
