@@ -25,6 +25,7 @@ from fileserver.host import heap
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.states import State
 from fileserver.server.resources.free_memory import FreeMemory, Memory
 from fileserver.store.store import Store
 
@@ -37,6 +38,8 @@ FILE_BYTES: Final = 500
 """The approximate overhead of a file."""
 ROW_BYTES: Final = 130
 """The approximate overhead of a kept version or a tombstone."""
+BLOB_BYTES: Final = 700
+"""The approximate overhead of a blob, whether or not its bytes are in memory."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
 TOLERATED_FRACTION: Final = 7 / 8
@@ -44,7 +47,7 @@ TOLERATED_FRACTION: Final = 7 / 8
 CACHE_GROWTH_FRACTION: Final = 8
 """The cache may take an eighth of the spare memory between two checks."""
 CACHE_SHRINK_BYTES_MAX: Final = 256 << 20
-"""How much it gives up at once. The server does nothing else meanwhile."""
+"""How much it gives up between two checks."""
 RETURNED_BYTES_MIN: Final = 64 << 20
 """Unless memory is short, the cache has to shrink by this much before the memory goes back to the system."""
 CHECK_SECONDS_MIN: Final = 0.1
@@ -90,17 +93,18 @@ class MemoryWatch:
                 if blobs is None:
                     reserves = self.update(memory, resident_bytes(store, has_disk=False))
                 else:
-                    reserves = self.update(memory, resident_bytes(store, has_disk=True), blobs.cache.size_bytes)
-                    self._resize_cache(blobs, memory)
+                    reserves = self.update(memory, resident_bytes(store, has_disk=True), _leaving_bytes(blobs))
+                    await self._resize_cache(blobs, memory)
             await trio.sleep(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
 
-    def _resize_cache(self, blobs: BlobStore, memory: Memory) -> None:
+    async def _resize_cache(self, blobs: BlobStore, memory: Memory) -> None:
         """Adapt the cache to the free memory, and to what small files have left of its budget."""
         cache = blobs.cache
         self._most_cached_bytes = max(self._most_cached_bytes, cache.size_bytes)
         cache.bytes_max = cache_bytes_max(memory, cache.size_bytes)
         is_short = cache.bytes_max < cache.size_bytes
-        cache.trim()
+        while not cache.trim():
+            await trio.lowlevel.checkpoint()
         if is_short or self._most_cached_bytes - cache.size_bytes >= RETURNED_BYTES_MIN:
             self._most_cached_bytes = cache.size_bytes
             heap.return_to_system()
@@ -128,6 +132,12 @@ class MemoryWatch:
         return memory.free_bytes / reserve_bytes
 
 
+def _leaving_bytes(blobs: BlobStore) -> int:
+    """Return the content that can leave memory. A slow disk only delays that, which is no reason to refuse changes."""
+    unsaved_bytes = blobs.states.size_bytes[State.UNSAVED] if blobs.writer.disk_full is None else 0
+    return blobs.cache.size_bytes + unsaved_bytes
+
+
 def _reserve_bytes(memory: Memory) -> int:
     reserve_bytes = max(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MIN)
     return min(reserve_bytes, RESERVE_BYTES_MAX, memory.total_bytes // 2)
@@ -148,5 +158,6 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
     overhead_bytes = (store.files + multipart.entries) * FILE_BYTES + store.kept.rows * ROW_BYTES
     if not has_disk:
         return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
+    overhead_bytes += store.sealer.table.count * BLOB_BYTES
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
     return overhead_bytes + store.table.resident_bytes + store.kept.resident_bytes + small_parts_bytes

@@ -224,9 +224,9 @@ def test_what_was_last_appended_to_large_files_counts() -> None:
     store.upgrade(2)
     for command in (Write(b"log", cut(bytes(MIB))), Append(b"log", bytes(100_000), GIB)):
         finish(execute(store, 1, Proposal((command,))))
-    assert 100_000 < resident_bytes(store, has_disk=True) < 101_000
+    assert 100_000 < resident_bytes(store, has_disk=True) - memory_watch.BLOB_BYTES < 101_000
     finish(execute(store, 1, Proposal((Write(b"log", b""),))))
-    assert resident_bytes(store, has_disk=True) == memory_watch.FILE_BYTES
+    assert resident_bytes(store, has_disk=True) == memory_watch.FILE_BYTES + memory_watch.BLOB_BYTES
 
 
 def test_the_cache_is_given_up_before_changes_are_refused() -> None:
@@ -269,7 +269,9 @@ def test_large_files_count_only_without_a_disk() -> None:
     store.upgrade(3)
     for command in (Write(b"small", bytes(1000)), Write(b"large", cut(bytes(MIB)))):
         finish(execute(store, 1, Proposal((command,))))
-    assert 0 <= resident_bytes(store, has_disk=True) - (1000 + 2 * memory_watch.FILE_BYTES) < 100
+    assert (
+        0 <= resident_bytes(store, has_disk=True) - (1000 + 2 * memory_watch.FILE_BYTES + memory_watch.BLOB_BYTES) < 100
+    )
     assert resident_bytes(store, has_disk=False) == 1000 + MIB + 2 * memory_watch.FILE_BYTES
 
 
