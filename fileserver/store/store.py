@@ -398,7 +398,7 @@ class Store(State):
         self._finish_migration()
         self.purges.finish(self.history)
         return StoreSnapshot(
-            self, with_columns=self.cluster_version >= VERSION_4, with_stretches=self.cluster_version >= VERSION_4
+            self, with_columns=self.cluster_version >= VERSION_4, with_rope_parts=self.cluster_version >= VERSION_4
         )
 
     def unload(self) -> Iterator[None]:

@@ -2,7 +2,7 @@
 
 Copying a file takes no memory. Without this, it could make a snapshot that no server has the memory to load. So the
 writer and the reader both number the large loose pieces in order, and a piece that comes again is replaced by its
-number. Long ropes are numbered in the same way. Since cluster version 4, a rope can also repeat a *stretch* of an
+number. Long ropes are numbered in the same way. Since cluster version 4, a rope can also repeat a part of an
 earlier one, as patched copies and the versions of a patched file do.
 
 An extent is an array of its blob's number, size and checksum. Its start and end follow unless it is the whole blob.
@@ -33,13 +33,13 @@ SHARED_PIECES_MIN: Final = 4
 """A rope with fewer pieces takes about as much memory as the rest of a file."""
 _SHARED_EXTENTS_MIN: Final = 16
 """The first extents of each rope aren't worth looking up."""
-_STRETCH_PIECES_MIN: Final = 4
+_ROPE_PART_PIECES_MIN: Final = 4
 _PIECES_AT_ONCE: Final = 128
 _PLACES_PER_ROPE: Final = 1 << 32
 _as_blob_id: Final = partial(tuple.__new__, BlobId)
 
 
-class Stretch(NamedTuple):
+class RopePart(NamedTuple):
     """Consecutive pieces of an earlier rope."""
 
     rope: int
@@ -50,8 +50,8 @@ class Stretch(NamedTuple):
 class PieceWriter:
     """Numbers the pieces and ropes that are written."""
 
-    def __init__(self, *, with_stretches: bool = False) -> None:
-        self._with_stretches: Final = with_stretches
+    def __init__(self, *, with_rope_parts: bool = False) -> None:
+        self._with_rope_parts: Final = with_rope_parts
         self._ropes: Final[dict[int, array[int]]] = {}
         """The ids of each rope's pieces. The pieces themselves would keep their blobs alive."""
         self._places: Final[dict[int, int]] = {}
@@ -86,20 +86,20 @@ class PieceWriter:
         number = self._rope_numbers.setdefault(id(rope), count)
         return number if number < count else None
 
-    def divide(self, rope: Rope) -> Iterator[Stretch | list[Piece]]:
+    def divide(self, rope: Rope) -> Iterator[RopePart | list[Piece]]:
         """Yield a new rope in parts that each fit into a chunk. Call `earlier_rope` first."""
-        is_searched = self._with_stretches and len(rope) > _SHARED_EXTENTS_MIN
+        is_searched = self._with_rope_parts and len(rope) > _SHARED_EXTENTS_MIN
         ids = array("Q", map(id, rope) if is_searched else ())
         new: list[Piece] = []
         place = loose = 0
         while place < len(rope):
-            stretch = self._stretch_at(ids, place) if is_searched and ids[place] in self._places else None
-            if new and (stretch or loose == 2 or len(new) == _PIECES_AT_ONCE):
+            rope_part = self._rope_part_at(ids, place) if is_searched and ids[place] in self._places else None
+            if new and (rope_part or loose == 2 or len(new) == _PIECES_AT_ONCE):
                 yield new
                 new, loose = [], 0
-            if stretch:
-                yield stretch
-                place += stretch.end - stretch.start
+            if rope_part:
+                yield rope_part
+                place += rope_part.end - rope_part.start
             else:
                 new.append(rope[place])
                 loose += type(rope[place]) is bytes
@@ -109,14 +109,14 @@ class PieceWriter:
         if is_searched:
             number = self._rope_numbers[id(rope)]
             self._ropes[number], first = ids, number * _PLACES_PER_ROPE
-            # Backwards, because the first place of a repeated piece begins the longest stretch.
+            # Backwards, because the first place of a repeated piece begins the longest match.
             self._places.update(zip(reversed(ids), reversed(range(first, first + len(ids))), strict=True))
 
-    def _stretch_at(self, ids: array[int], place: int) -> Stretch | None:
+    def _rope_part_at(self, ids: array[int], place: int) -> RopePart | None:
         number, start = divmod(self._places[ids[place]], _PLACES_PER_ROPE)
         ours, theirs = memoryview(ids)[place:], memoryview(self._ropes[number])[start:]
         length = next(compress(range(len(ours)), map(ne, ours, theirs)), min(len(ours), len(theirs)))
-        return Stretch(number, start, start + length) if length >= _STRETCH_PIECES_MIN else None
+        return RopePart(number, start, start + length) if length >= _ROPE_PART_PIECES_MIN else None
 
     def _number(self, piece: bytes) -> bytes | int:
         count = len(self._numbers)
@@ -191,7 +191,7 @@ class PieceReader:
                 piece = self._short_pieces.setdefault(piece, piece)
             self._rope.append(piece)
 
-    def repeat_stretch(self, number: int, start: int, end: int) -> None:
+    def repeat_rope_part(self, number: int, start: int, end: int) -> None:
         """Add pieces of an earlier rope to the next one."""
         if not start < end <= len(self._ropes[number]):
             raise ValueError(f"rope {number} has no pieces from {start} to {end}")

@@ -63,10 +63,10 @@ from fileserver.store.formats.snapshot_chunks import (
     QUOTAS,
     RESERVED,
     ROPE,
+    ROPE_PART,
     ROWS,
     RULES,
     STAGING,
-    STRETCH,
     TO_REWRITE,
     USERS,
     BadSnapshot,
@@ -112,7 +112,7 @@ class _Totals(NamedTuple):
 class StoreSnapshot:
     """An iterator over the chunks of a store as it was when this object was created."""
 
-    def __init__(self, state: State, *, with_columns: bool, with_stretches: bool) -> None:
+    def __init__(self, state: State, *, with_columns: bool, with_rope_parts: bool) -> None:
         unfinished = () if state.unfinished_import is None else attrs.astuple(state.unfinished_import)
         self._header = (HEADER, FORMAT, state.version, state.clock_us, *_Totals.of(state), *unfinished)
         self._stagings = state.stagings.staged()
@@ -131,7 +131,7 @@ class StoreSnapshot:
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
         self._has_columns = with_columns
-        self._writer = PieceWriter(with_stretches=with_stretches)
+        self._writer = PieceWriter(with_rope_parts=with_rope_parts)
         self._chunks = self._all_chunks()
 
     def __iter__(self) -> Iterator[bytes]:
@@ -344,9 +344,9 @@ class StoreRestore:
         require_numbers(*fields)
         self._reader.repeat_rope(*fields)
 
-    def _read_stretch(self, fields: list[Any]) -> None:
+    def _read_rope_part(self, fields: list[Any]) -> None:
         require_numbers(*fields)
-        self._reader.repeat_stretch(*fields)
+        self._reader.repeat_rope_part(*fields)
 
     def _read_staging(self, fields: list[Any]) -> None:
         (session, staging, size, *deadline), pieces = fields, self._reader.take_rope()
@@ -493,7 +493,7 @@ class StoreRestore:
         PIECES: _read_pieces,
         PLAIN: _read_plain,
         ROPE: _read_rope,
-        STRETCH: _read_stretch,
+        ROPE_PART: _read_rope_part,
         BLOBS: _read_blobs,
         STAGING: _read_staging,
         RESERVED: _read_reserved,

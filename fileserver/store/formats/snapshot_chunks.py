@@ -8,7 +8,7 @@ Theory of operation
                     stagings, number of clients; during an import also the backup's name and the time it began
     ``PIECES``      pieces of long content; they belong to the next file, staging or part
     ``ROPE``        the number of earlier long content, instead of its pieces
-    ``STRETCH``     the number of earlier long content, and a range of its pieces; since cluster version 4
+    ``ROPE_PART``   the number of earlier long content, and a range of its pieces; since cluster version 4
     ``PLAIN``       for the files of the next chunk whose content is `IN_PLAIN`: how many blobs each has (a byte
                     each), and the numbers, sizes and checksums of these blobs (columns); since cluster version 3
     ``BLOBS``       the number of the next blob, and the limit of the history in bytes; since cluster version 2
@@ -60,7 +60,7 @@ from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes,
 from fileserver.model.multipart import MultipartUpload
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
-from fileserver.store.formats.shared_content import PieceReader, PieceWriter, Stretch
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter, RopePart
 from fileserver.store.tables.clients import LastChange
 from fileserver.store.tables.users import UserTable
 
@@ -99,7 +99,7 @@ METER: Final = 62
 SMALL_ROPES: Final = 67
 ERASED: Final = 71
 TO_REWRITE: Final = 72
-STRETCH: Final = 64
+ROPE_PART: Final = 64
 ATTRIBUTE_COLUMNS: Final = 75
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
@@ -218,7 +218,7 @@ def piece_chunks(pieces: Rope, writer: PieceWriter) -> Iterator[bytes]:
         yield cbor2.dumps((ROPE, number))
         return
     for part in writer.divide(pieces):
-        yield cbor2.dumps((STRETCH, *part) if isinstance(part, Stretch) else (PIECES, *writer.encode_rope(part)))
+        yield cbor2.dumps((ROPE_PART, *part) if isinstance(part, RopePart) else (PIECES, *writer.encode_rope(part)))
 
 
 def multipart_chunks(upload: MultipartUpload, writer: PieceWriter) -> Iterator[bytes]:
