@@ -47,6 +47,9 @@ _RANGES_MAX: Final = 20_000
 _BATCH_BYTES: Final = 1 << 20
 """Smaller ranges are sent from memory, up to this much in a transaction. Larger ones are streamed."""
 _BATCH_COMMANDS: Final = TRANSACTION_COMMANDS_MAX - 10
+_LARGE_FILE_BYTES: Final = 32 << 20
+_LARGE_FILE_COMMANDS: Final = 257
+"""Each patch is charged for all pieces of its file. This still fits a truncation and `_BATCH_BYTES` of 4 KiB pages."""
 
 _Edit: TypeAlias = Patch | Truncate | Append | SetAttributes
 _Step: TypeAlias = tuple[list[_Edit], WrittenRange | None]
@@ -299,7 +302,7 @@ class Contents:
         attempts = self._postponed.get(node) or Attempts(node.file)
         attempts.add(node.edits)
         try:
-            for commands, streamed in self._steps(node.edits):
+            for commands, streamed in self._steps(node.edits, node.file.size):
                 await self._commit(node, commands, streamed, may_follow=may_follow)
         except OSError as error:
             if may_wait and not self._is_closing and may_postpone(node, error, self._nodes, self._lease):
@@ -320,15 +323,16 @@ class Contents:
         self._report(node, f"changes were not saved: {error.strerror}")
         self._on_failure(node, error)
 
-    def _steps(self, edits: Edits) -> Iterator[_Step]:
+    def _steps(self, edits: Edits, saved_size: int) -> Iterator[_Step]:
         """Yield the transactions that save edits. Most saves take one, so that nobody sees a part of them."""
         attributes = tuple(sorted(edits.attributes.items()))
         batch: list[_Edit] = [] if edits.cut is None else [Truncate(b"", edits.cut, self.size_max)]
+        commands_max = _LARGE_FILE_COMMANDS if saved_size > _LARGE_FILE_BYTES else _BATCH_COMMANDS
         batch_bytes, size = 0, edits.cut or 0
         for start, size in edits.ranges():
             is_streamed = size - start > _BATCH_BYTES
             content = b"" if is_streamed else edits.written(start, size)
-            if len(batch) >= _BATCH_COMMANDS or batch_bytes + len(content) > _BATCH_BYTES:
+            if len(batch) >= commands_max or batch_bytes + len(content) > _BATCH_BYTES:
                 yield _with_attributes(batch, attributes), None
                 batch, batch_bytes = [], 0
             batch.append(Patch(b"", start, as_content(content), self.size_max))
