@@ -213,7 +213,9 @@ class Service:
             return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
         if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
             pieces = 0 if isinstance(command, Copy | Rename | SetAttributes) else len(pieces_of(file.content))
-            return pieces // _PIECES_PER_COST + len(file.attributes)
+            # Cluster version 3 counts every piece for an append, and refuses a batch with too many.
+            only_copies = isinstance(command, Append | Extend) and self.store.meter.is_enforced
+            return pieces // (_COPIED_PIECES_PER_COST if only_copies else _PIECES_PER_COST) + len(file.attributes)
         if isinstance(command, Patch | Truncate) and (file := self.store.lookup(command.name)):
             return len(pieces_of(file.content)) // _COPIED_PIECES_PER_COST + len(file.attributes)
         return 0

@@ -69,6 +69,8 @@ LOOSE_ZEROS_MAX: Final = 1024
 _ZERO_EXTENTS_MAX: Final = 1024
 """A longer gap is made of a large blob of zeros instead of a small one."""
 _COPIED_PIECES_PER_STEP: Final = 64
+_LAYOUT_PIECES_PER_STEP: Final = 8
+_LAYOUT_BYTES_PER_PIECE: Final = 16
 _STEPS_PER_EFFECT: Final = 250
 """Includes the commit."""
 _STEPS_PER_ADMIN_COMMAND: Final = 2000
@@ -408,8 +410,11 @@ class Changes:
             meter.check_budget()
         meter.steps += _STEPS_PER_EFFECT
         if new is not None and old is not None and new.origin and new.content is not old.content and not is_link:
-            meter.new_bytes += min(new.size, PIECE_BYTES)  # An edit copies at most the loose piece that it touches.
-            meter.steps += len(pieces_of(new.content)) // _COPIED_PIECES_PER_STEP
+            # An edit copies the loose piece that it touches, and the layout. Only the larger of the two counts, so that
+            # a full transaction fits into the budget unless its file has many thousands of pieces.
+            pieces = len(pieces_of(new.content))
+            meter.new_bytes += max(min(new.size, PIECE_BYTES), _LAYOUT_BYTES_PER_PIECE * pieces)
+            meter.steps += pieces // _LAYOUT_PIECES_PER_STEP
         elif is_link:
             meter.new_bytes += _BYTES_PER_NAME + len(name)
         # The steps decide results, and release 0.4.0 counts an origin as an attribute.

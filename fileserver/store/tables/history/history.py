@@ -466,8 +466,12 @@ class History:
 
     def file(self, version: int) -> File | None:
         """Return a file as a change left it, without details; None if that is gone, or the change removed the file."""
-        content = self.content(version)
-        return None if content is None else File(version, self.change(version).deadline_us, size_of(content), content)
+        if (content := self.content(version)) is None:
+            return None
+        slot, at = self._slot_of(version)
+        if isinstance(slot, OneChange):
+            return File(version, slot.deadline_us, slot.end, content)
+        return File(version, self.change(version).deadline_us, slot.sizes[at], content)
 
     def content(self, version: int) -> Content | None:
         """Return the content of what `file` returns."""
@@ -484,7 +488,7 @@ class History:
             lineage, size = self.replaced.in_lineages.get(change, (None, 0))
             content = self.replaced[change].content if lineage is None else self.lineages.slice(lineage, 0, size)
             if content is not None:
-                return File(version, 0, size_of(content), content)
+                return File(version, 0, size or size_of(content), content)
         return None
 
     def with_details(self, name: Name, file: File) -> File:

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from fileserver.model.commands import Patch, Purge, Revert, SetQuota, SetRule, Write
+from fileserver.model.commands import Patch, Purge, Revert, SetQuota, SetRule, Truncate, Write
 from fileserver.model.contents import as_content, bytes_of
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.resources.compactor import Compactor
@@ -126,3 +126,11 @@ async def test_a_blob_is_read_from_disk_once_and_an_unreadable_one_later_again(s
         await wait_all_tasks_blocked()
     assert await server.pieces_after_look() == 1
     assert bytes_of(server.store.lookup(b"db").content) == CONTENT
+
+
+async def test_a_window_with_a_hole_keeps_its_zeros(server: Subject) -> None:
+    server.backend.apply(Truncate(b"db", MIB + 9 * PAGE, 2 * MIB))
+    server.patch(100)
+    await server.pieces_after_look()
+    content = server.store.lookup(b"db").content
+    assert (bytes_of(content), len(content) <= 2) == (CONTENT + bytes(9 * PAGE), True)

@@ -200,3 +200,10 @@ def test_a_recovery_without_rules_leaves_nothing_to_remember():
     client = Client()
     client.backend.store.skip_versions()
     assert client.asks(b"instant 5 0\n").startswith(b"ERR_GONE")
+
+
+def test_a_patched_version_is_described_without_rebuilding_it(client, monkeypatch):
+    client.asks(b"write s/p 5\nhello\npatch s/p 1 2\nEL\n")
+    assert client.asks(b"range s/p 2 9 6\n").endswith(b"\r\nllo\r\n")
+    monkeypatch.delattr("fileserver.store.tables.kept.version_table.rebuilt")
+    assert items(client, b"info s/p 6")[0].file.size == 5
