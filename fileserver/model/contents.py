@@ -15,7 +15,6 @@ Invariants
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import Final, TypeAlias
@@ -26,8 +25,6 @@ PIECE_BYTES: Final = BLOCK_BYTES
 """The maximum length of a loose piece. Longer content is *large*."""
 FEW_PIECES: Final = 64
 """Going through this many pieces takes a few microseconds."""
-NUMBER: Final = re.compile(rb"([+-]?[0-9]{1,20}) *")
-"""Content that ``incr`` accepts. memcached may have padded the number with spaces."""
 _EXTENT_MEMORY_BYTES: Final = 64
 """What an extent takes with its place in a rope."""
 

@@ -5,19 +5,22 @@ Applying the log can't read blobs. So the bytes that commands look at, the *head
 
 from __future__ import annotations
 
+import re
 from collections import OrderedDict
 from collections.abc import Callable
 from hashlib import sha256
 from typing import Final, Generic, TypeVar
 
 from fileserver.model.blobs import Extent
-from fileserver.model.contents import FEW_PIECES, NUMBER, Content, Piece, content_of, is_small, pieces_of
+from fileserver.model.contents import FEW_PIECES, Content, Piece, content_of, is_small, pieces_of
 
 LOOSE_BYTES_MAX: Final = 4096
 """A piece of this size stays in memory, because a file of its own would be mostly empty."""
 _DIGEST_BYTES: Final = 20
 
 Key = TypeVar("Key")
+NUMBER: Final = re.compile(rb"([+-]?[0-9]{1,20}) *")
+"""Content that ``incr`` accepts. memcached may have padded the number with spaces."""
 
 
 def number_bytes(content: Content) -> int:
