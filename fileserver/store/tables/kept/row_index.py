@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from itertools import compress, groupby
 from operator import itemgetter
-from struct import Struct, unpack
+from struct import Struct
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
@@ -153,7 +153,11 @@ class Leaf(NamedTuple):
         names, ids = self.names + new_names, (*self.column("id"), *numbers[0])
         places = dict(zip(zip(map(path_of, names), names, ids, strict=True), range(len(names)), strict=True))
         pick = itemgetter(*map(places.__getitem__, sorted(places)))
-        packed = (*unpack(f"{_PACKED.size}s" * len(self.names), self.numbers), *map(_PACKED.pack, *numbers))
+        size = _PACKED.size
+        packed = (
+            *[self.numbers[at : at + size] for at in range(0, len(self.numbers), size)],
+            *map(_PACKED.pack, *numbers),
+        )
         others = self.contents + contents, self.attributes + attributes, self.clients + clients, self.origins + origins
         return Leaf.of(pick(names), bytes(pick(self.flags + bytes(flags))), b"".join(pick(packed)), *map(pick, others))
 
