@@ -175,7 +175,9 @@ class StoreSnapshot:
         current_versions: set[int] = set()
         oldest = self._history.first_version
         while not self._view.closed:
-            if not (files := self._view.step(FILES_PER_CHUNK)):
+            # The second step finds the view's end if only a few newer files were left.
+            files = self._view.step(FILES_PER_CHUNK) or ([] if self._view.closed else self._view.step(FILES_PER_CHUNK))
+            if not files:
                 if not self._view.closed:  # An empty chunk lets the server go on while it passes many newer files.
                     yield cbor2.dumps((ATTRIBUTES,))
                 continue
