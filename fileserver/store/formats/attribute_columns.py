@@ -18,6 +18,7 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import FLAGS_ATTRIBUTE, ORIGIN_KEY, Attributes, File, Name
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.shared_content import SHARED_BYTES_MIN
+from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTE_COLUMNS, BadSnapshot
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, checksums_of, shared_attribute
 
@@ -62,6 +63,7 @@ class ColumnReader:
     def __init__(self) -> None:
         self.waiting: Final[list[Attributes]] = []
         self._checksums: Final[list[int]] = []
+        self._short: Final = ShortValues()
 
     def read(self, count: Any, packed: Any, keys: Any, texts: Any) -> None:
         """Read a chunk. Can raise TypeError and ValueError as well as BadSnapshot."""
@@ -71,7 +73,7 @@ class ColumnReader:
             :FEW_ATTRIBUTES
         ]:
             raise BadSnapshot(f"columns of attributes are invalid: {keys!r:.50}")
-        columns = [text.split(_SEPARATOR) for text in texts]
+        columns = [self._short.share(text.split(_SEPARATOR)) for text in texts]
         rows = zip(*[_pairs(key, values, count) for key, values in zip(keys, columns, strict=True)], strict=True)
         waiting, checksums, missing = self.waiting, self._checksums, end - len(self.waiting)
         waiting += [()] * missing
