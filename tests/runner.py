@@ -59,6 +59,7 @@ COVERED = (
     "tests/stage1_fileserver/server/service/test_dumps.py",
     "tests/stage1_fileserver/server/service/test_file_locks.py",
     "tests/stage1_fileserver/server/service/test_folders.py",
+    "tests/stage1_fileserver/server/service/test_installing.py",
     "tests/stage1_fileserver/server/service/test_multipart.py",
     "tests/stage1_fileserver/server/service/test_past_changes.py",
     "tests/stage1_fileserver/server/service/test_permissions.py",

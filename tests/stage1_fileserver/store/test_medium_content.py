@@ -261,3 +261,10 @@ def test_a_damaged_snapshot_is_refused(kind: int, last_field: object) -> None:
     chunks = map(cbor2.loads, sealed_store(write(NAME, picture(1))).snapshot())
     with pytest.raises(BadSnapshot):
         restored([cbor2.dumps([*it[:-1], last_field] if it[0] == kind else it) for it in chunks])
+
+
+@pytest.mark.parametrize(("cluster_version", "can_seal"), [(3, False), (4, True)])
+def test_small_content_is_counted_before_an_upgrade_and_sealed_only_after(cluster_version, can_seal) -> None:
+    store = new_store(cluster_version=cluster_version)
+    run(store, write(b"medium", bytes(5_000)), write(b"large", bytes(200_000)))
+    assert (store.table.small_bytes, store.can_seal) == (5_000, can_seal)
