@@ -112,6 +112,11 @@ class PieceWriter:
             # Backwards, because the first place of a repeated piece begins the longest match.
             self._places.update(zip(reversed(ids), reversed(range(first, first + len(ids))), strict=True))
 
+    def forget_rope_parts(self) -> None:
+        """Let no later rope repeat a part of those that have been written so far."""
+        self._ropes.clear()
+        self._places.clear()
+
     def _rope_part_at(self, ids: array[int], place: int) -> RopePart | None:
         number, start = divmod(self._places[ids[place]], _PLACES_PER_ROPE)
         ours, theirs = memoryview(ids)[place:], memoryview(self._ropes[number])[start:]

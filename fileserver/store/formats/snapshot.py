@@ -160,6 +160,7 @@ class StoreSnapshot:
             yield cbor2.dumps((BLOBS, self._next_blob, self._history.limit_bytes))
         for staged in self._stagings:
             yield from piece_chunks(staged.pieces, self._writer)
+            self._writer.forget_rope_parts()  # A follower doesn't fetch the blobs that only a staging names.
             optional = (staged.deadline_us,) if staged.deadline_us else ()
             yield cbor2.dumps((STAGING, staged.session, staged.number, staged.size, *optional))
             for name, size in staged.reserved.items():

@@ -14,6 +14,7 @@ from fileserver.model.blobs import BLOB_BYTES_MAX
 from fileserver.model.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Invalid, Reason
 from fileserver.store.formats.snapshot_chunks import PIECES, ROPE_PART, BadSnapshot
+from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
@@ -225,3 +226,14 @@ def test_a_restart_does_not_change_where_chains_end(monkeypatch):
             proposals.append(propose(commands.DeleteVersion(NAME, chance.choice(rows).id)))
         twin = restored(store.snapshot())
         assert (run(store, *proposals), store.state_hash()) == (run(twin, *proposals), twin.state_hash())
+
+
+def test_a_follower_needs_the_blobs_that_a_file_shares_with_an_open_staging() -> None:
+    store = new_store()
+    run(store, *[propose(commands.StageBlob(1, MIB, 0, NAME, 20 * MIB))] * 20)
+    run(store, propose(commands.CopyStaging(1, 2)), write(NAME, 2))
+    survey = SnapshotSurvey(store.sealer.table)
+    for chunk in store.snapshot():
+        survey.feed(chunk)
+    assert len(survey.blobs) == 20
+    assert restored(store.snapshot()).lookup(NAME) == store.lookup(NAME)
