@@ -85,8 +85,8 @@ _LARGE_TABLES: Final = ("table", "kept", "history", "multipart", "clients")
 class Store(State):
     """All files of a server, with their versions and deadlines. The attributes are for reading only."""
 
-    _totals_before_expiry: str | None = attrs.field(default=None, init=False, repr=False)
-    """Set while many files expire in steps."""
+    _summary_before_expiry: str | None = attrs.field(default=None, init=False, repr=False)
+    """Set while uploads or many files expire in steps."""
     _migration: Iterator[None] | None = attrs.field(default=None, init=False, repr=False)
     """The remaining steps while the large files from before an upgrade are sealed. Nothing else changes meanwhile."""
     is_halfway: bool = attrs.field(default=False, init=False)
@@ -166,7 +166,7 @@ class Store(State):
             self.clock_us = clock_us
             if self.table.may_expire and (due := self.table.count_due(clock_us)):
                 self._expire(due)
-            self._totals_before_expiry = None
+            self._summary_before_expiry = None
             while self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
                 self.change_upload((abandoned, self._extended(abandoned, clock_us)))
             if self.stagings.deadlines:
@@ -195,11 +195,12 @@ class Store(State):
                 return False
             self._migration = None
         if self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
+            self._summary_before_expiry = self._summary()
             self.change_upload((abandoned, self._extended(abandoned, clock_us)))  # It may have 10,000 parts.
             return False
         if not self.table.may_expire or self.table.count_due(clock_us) <= EXPIRED_AT_ONCE:
             return True
-        self._totals_before_expiry = self._totals_before_expiry or self._totals()
+        self._summary_before_expiry = self._summary()
         self._expire(EXPIRED_AT_ONCE)
         return False
 
@@ -356,13 +357,15 @@ class Store(State):
         there are. To detect stores with different logs, pass the ``history`` of the log
         (:attr:`raftnode.sessions.replica.Replica.history`).
 
-        While many files expire in steps, the digest remains that of the state before the first step.
+        While uploads or many files expire in steps, the digest remains that of the state before the first step.
         """
         summary = self._summary_before_unloading if self.is_unloaded else self._summary()
         return blake2b(f"{history} {summary}".encode(), digest_size=16).hexdigest()
 
     def _summary(self) -> str:
-        text = self._totals_before_expiry or self._totals()
+        if self._summary_before_expiry is not None:
+            return self._summary_before_expiry
+        text = self._totals()
         for staged in self.stagings.staged():
             text += f" {staged.session}/{staged.number}: {staged.size}"
         if self.multipart.entries:
@@ -432,7 +435,7 @@ class Store(State):
         state.on_rules_changed = self.on_rules_changed
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
-        self._totals_before_expiry = self._early_results = self._migration = None
+        self._summary_before_expiry = self._early_results = self._migration = None
         self.is_unloaded = False
         self.upgrade(self.cluster_version)
         self.on_rules_changed()

@@ -409,7 +409,7 @@ class Changes:
         if len(self.effects) > 1:  # A rename has two effects.
             meter.check_budget()
         meter.steps += _STEPS_PER_EFFECT
-        if new is not None and old is not None and new.origin and new.content is not old.content and not is_link:
+        if new is not None and old is not None and new.origin and kind is not None and not is_link:
             # An edit copies the loose piece that it touches, and the layout. Only the larger of the two counts, so that
             # a full transaction fits into the budget unless its file has many thousands of pieces.
             pieces = len(pieces_of(new.content))

@@ -108,9 +108,13 @@ def test_copying_waits_for_a_recent_check_of_the_memory():
 
 def test_many_uploads_expire_in_steps():
     store, calls = filled(), 0
+    before = store.state_hash()
     while not store.begin_to_advance(10**12):
         calls += 1
+        assert store.state_hash() == before, "the status still names the previous entry"
     assert (calls, store.multipart.entries) == (len(NAMES), 0)
+    store.advance(10**12)
+    assert store.state_hash() == restored(store.snapshot()).state_hash() != before
 
 
 def test_replacing_a_copied_range_frees_its_blob_for_the_quota():
@@ -121,3 +125,9 @@ def test_replacing_a_copied_range_frees_its_blob_for_the_quota():
     for length in (1, PIECE_BYTES + 1):
         run(store, propose(c.CopyPart(b"large", -1, 0, length, b"d/a", b"u", 1, MAX_FILE_BYTES)))
         assert (quota.used_bytes, quota.unused_bytes) == (length, PIECE_BYTES + 1 - length)
+
+
+def test_a_charge_does_not_depend_on_whether_python_reuses_an_object():
+    store = new_store()
+    run(store, write(b"a", bytes(100)), append(b"a", b""), propose(c.Touch(b"a", 9)))
+    assert store.meter.total_bytes == 100
