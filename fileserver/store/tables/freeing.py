@@ -14,7 +14,7 @@ from typing import Any, Final
 
 _ITEMS_PER_STEP: Final = 500
 _RECORDS: Final = (tuple, bytes, int, str)
-"""Tables consist mostly of these, which are small enough to be freed whole."""
+"""Tables consist mostly of these, which are small enough to be freed whole. A named tuple can hold many rows."""
 
 
 def free_in_steps(objects: list[Any]) -> Iterator[None]:
@@ -42,5 +42,5 @@ def _take_apart_last(objects: list[Any]) -> int:
         parts = [last.pop() for _ in range(_ITEMS_PER_STEP)]
     else:
         parts = gc.get_referents(objects.pop())
-    objects += [part for part in parts if not isinstance(part, _RECORDS)]
+    objects += [part for part in parts if type(part) not in _RECORDS]
     return len(parts)

@@ -16,6 +16,7 @@ from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, RESERVED, ST
 from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from fileserver.store.tables.freeing import free_in_steps
+from fileserver.store.tables.kept.row_index import Leaf
 from tests.support.fake_backend import Client
 
 CATCHING_UP = encode_error(NotApplied(Reason.CATCHING_UP))
@@ -95,3 +96,15 @@ def test_freeing_leaves_alone_what_is_still_in_use() -> None:
     in_use = dict.fromkeys(range(5000), b"")
     assert len([*free_in_steps([[in_use, in_use.copy()]])]) >= 9
     assert len(in_use) == 5000
+
+
+def test_kept_versions_are_freed_in_steps() -> None:
+    freed: list[int] = []
+
+    class Counted(bytes):
+        def __del__(self) -> None:
+            freed.append(1)
+
+    tables = [[Leaf(contents=(Counted(),)) for _ in range(1000)]]
+    counts = [0, *(len(freed) for _ in free_in_steps(tables)), 1000]
+    assert max(after - before for before, after in pairwise(counts)) < 50
