@@ -168,6 +168,8 @@ class SealingJob:
 
     async def _unseal(self, name: Name, version: int) -> bool:
         """Make some cut extents of a version loose. Return False if that has to be tried again."""
+        if self._store.is_halfway:  # A version can have its row already, and still be the current file.
+            return False
         extents, purges = self._next_cut(name, version), self._store.purges.count
         blocks = {}
         for blob in dict.fromkeys(extent.blob for extent in extents):

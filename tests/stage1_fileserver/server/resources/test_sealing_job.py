@@ -9,11 +9,13 @@ import trio
 
 from fileserver.model.blobs import Extent
 from fileserver.server.resources.sealing import SealingJob
+from fileserver.store.content.medium import cut_extents
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import copy, new_store, run, write
+from tests.stage1_fileserver.store.store_commands import copy, new_store, run, together, write
 from tests.stage1_fileserver.store.test_edits import NAME, patch, truncate
 from tests.stage1_fileserver.store.test_kept_versions import keep
 from tests.stage1_fileserver.store.test_medium_content import SIZE, picture, seal_all
+from tests.stage1_fileserver.store.test_meter import one_slice, sliced
 
 
 @pytest.fixture
@@ -98,3 +100,19 @@ async def test_cut_files_and_versions_release_their_blob_once_it_can_be_read(
     await trio.sleep(1)
     assert store.lookup(NAME).content == b"x!" + picture(1)[2:9]
     assert store.kept.file_of(store.kept.find(NAME, 1)).content == picture(1)
+
+
+async def test_a_version_that_a_paused_batch_has_cut_is_unsealed_afterwards(
+    store: Store, autojump_clock: object
+) -> None:
+    store.upgrade(4)
+    run(store, keep(b"s/"), write(NAME, picture(1)))
+    seal_all(store)
+    store.meter.slice_files = 1
+    cutting = together(truncate(9), write(NAME))
+    while not store.kept.versions:
+        assert one_slice(store, cutting) is None
+    await trio.sleep(1)
+    sliced(store, cutting)
+    await trio.sleep(1)
+    assert not cut_extents(store.kept.find(NAME, 1).content)
