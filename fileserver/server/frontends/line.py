@@ -71,6 +71,7 @@ from fileserver.server.frontends.conversation import SIGN_IN_FIRST, Conversation
 from fileserver.server.frontends.input import Sink
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Reply
 from fileserver.server.frontends.transactions import Transaction
+from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.scheduler import QUERY_COST
 from fileserver.server.service.service import Service
 from fileserver.server.service.staging import NO_ROOM
@@ -350,6 +351,8 @@ class LineConversation(Conversation[Request]):
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
+        if type(results) is PartlyFailed:
+            self._note_failure(results.error, results.failures)
         if self._owed:
             self._complete_transactions(map(encode_results, zip(results), zip(proposals)))
         else:

@@ -20,6 +20,15 @@ from fileserver.store.formats.batches import encode_batch, with_blobs
 from fileserver.store.meter import Meter
 
 
+class PartlyFailed(list[Result]):
+    """The results of a group whose last proposals were postponed and have then failed, for example with a timeout."""
+
+    def __init__(self, results: Sequence[Result], error: Error, failures: int) -> None:
+        super().__init__([*results, *[error] * failures])
+        self.error: Final = error
+        self.failures: Final = failures
+
+
 @attrs.frozen
 class _Continued:
     """The recipient of a group's postponed proposals, which passes on the results of the whole group."""
@@ -36,7 +45,8 @@ class _Continued:
         self.recipient.applied(self.proposals, [*self.results, *results])
 
     def failed(self, error: Error) -> None:
-        self.applied((), [error] * (len(self.proposals) - len(self.results)))
+        failures = len(self.proposals) - len(self.results)
+        self.recipient.applied(self.proposals, PartlyFailed(self.results, error, failures))
 
     def crashed(self, error: Exception) -> None:
         self.recipient.crashed(error)

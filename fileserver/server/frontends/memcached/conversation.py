@@ -24,6 +24,7 @@ from fileserver.server.frontends.memcached.parser import NO_BINARY_PROTOCOL, Mem
 from fileserver.server.frontends.memcached.replies import Reply, client_error, encode_error, joined
 from fileserver.server.frontends.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
 from fileserver.server.frontends.output import SEND_BYTES, take_chunk
+from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.piece_queue import FileCommand
 from fileserver.server.service.scheduler import ITEM_COST, QUERY_COST
 from fileserver.server.service.service import Service
@@ -170,6 +171,8 @@ class MemcachedConversation(Conversation[Call]):
 
     def applied(self, _proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
+        if type(results) is PartlyFailed:
+            self._note_failure(results.error, results.failures)
         outcomes = cast("Sequence[Outcome]", results)  # There are no transactions in this protocol.
         changes, self._changes = self._changes, ()
         if self.output.is_closed:

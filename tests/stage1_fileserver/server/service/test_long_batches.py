@@ -1,9 +1,15 @@
 """What clients see of batches that pause or are postponed."""
 
-from fileserver.model.errors import NotApplied, Reason
+from functools import partial
+
+import pytest
+
+from fileserver.model.errors import NotApplied, OutcomeUnknown, Reason
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.service.service import Service
+from tests.support.fake_backend import Client
 
 
 class Server:
@@ -55,3 +61,16 @@ def test_requests_in_flight_are_refused_once_memory_is_short(monkeypatch):
     written, appended, deleted = map(server.replies, clients)
     assert (written, deleted, server.backend.store.lookup(b"a").size) == ([b"OK 1"], [b"OK"], 5)
     assert [b"not applied" in line for line in appended] == [False] * 5 + [True] * 3
+
+
+@pytest.mark.parametrize(
+    ("protocol", "query"), [(LineConversation, b"read"), (partial(MemcachedConversation, allow_flush=False), b"get")]
+)
+def test_requests_behind_postponed_ones_that_time_out_are_refused(protocol, query):
+    client = Client(protocol=protocol)
+    client.sends(b"delete a\r\ndelete b\r\ndelete c\r\n%b a\r\ndelete d\r\n" % query)
+    (rest,) = client.backend.batches.pop().partly_applied([0], None)
+    rest.failed(OutcomeUnknown(Reason.OTHER, ("late",), waited_seconds=5))
+    client.server.complete_all()
+    assert [b"an earlier request" in line for line in client.takes_all().splitlines()] == [False] * 3 + [True] * 2
+    assert client.service.failures[OutcomeUnknown] == 2
