@@ -175,12 +175,9 @@ class StoreSnapshot:
         yield from self._lock_chunks
         current_versions: set[int] = set()
         oldest = self._history.first_version
-        while not self._view.closed:
-            # The second step finds the view's end if only a few newer files were left.
-            files = self._view.step(FILES_PER_CHUNK) or ([] if self._view.closed else self._view.step(FILES_PER_CHUNK))
-            if not files:
-                if not self._view.closed:  # An empty chunk lets the server go on while it passes many newer files.
-                    yield cbor2.dumps((ATTRIBUTES,))
+        while (files := self._next_files()) or not self._view.closed:
+            if not files:  # An empty chunk lets the server go on while it passes many newer files.
+                yield cbor2.dumps((ATTRIBUTES,))
                 continue
             others = (yield from column_chunks(files)) if self._has_columns else files
             yield from _file_chunks(files, self._writer)
@@ -193,6 +190,10 @@ class StoreSnapshot:
         yield from history_chunks(self._history, current_versions, self._writer)
         yield from self._purge_chunks(to_rewrite)
         yield cbor2.dumps((END,))
+
+    def _next_files(self) -> list[tuple[bytes, File]]:
+        # The second step finds the view's end if only a few newer files were left.
+        return self._view.step(FILES_PER_CHUNK) or ([] if self._view.closed else self._view.step(FILES_PER_CHUNK))
 
     def _purge_chunks(self, to_rewrite: list[BlobId]) -> Iterator[bytes]:
         purged = iter(self._history.purged.items())
