@@ -55,7 +55,7 @@ def test_neither_the_end_of_loading_nor_the_first_escape_copies_the_names(monkey
 def test_a_snapshot_passes_newer_files_in_steps() -> None:
     store = filled(1)
     usual, state_hash, snapshot = len([*store.snapshot()]), store.state_hash(), store.snapshot()
-    run(store, *(write(b"new%d" % number) for number in range(4 * FILES_PER_CHUNK)))
+    run(store, *(write(b"new%d" % number) for number in range(8 * FILES_PER_CHUNK)))
     chunks = [*snapshot]
     assert len(chunks) == usual + 4
     assert restored(chunks).state_hash() == state_hash

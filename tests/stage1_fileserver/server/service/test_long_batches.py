@@ -54,7 +54,7 @@ def test_postponed_requests_are_answered_in_order(monkeypatch):
 
 
 def test_requests_in_flight_are_refused_once_memory_is_short(monkeypatch):
-    monkeypatch.setattr("fileserver.store.meter.UNCONFIRMED_BYTES_MAX", 10)
+    monkeypatch.setattr("fileserver.store.meter.UNCONFIRMED_BYTES_MAX", 50)  # Four appends exceed this.
     server = Server()
     clients = [*map(server.send, (b"write b 0\n\n", b"append a 1\nx\n" * 8, b"delete b\n"))]
     server.backend.memory.refusal = NotApplied(Reason.MEMORY_FULL)
