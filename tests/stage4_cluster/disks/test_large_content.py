@@ -76,7 +76,9 @@ async def write_out_of_the_log(cluster: Cluster, files: dict[str, bytes]) -> Non
         index = (await client.status())["applied_index"]
 
         async def is_covered() -> bool:
-            await client.write("filler", noise(0, 100_000))
+            # Longer content would be sealed into a blob of its own.
+            await client.send(b"".join(b"write filler 4000\r\n%b\r\n" % noise(seed, 4000) for seed in range(25)))
+            await client.replies(25)
             statuses = await cluster.statuses()
             return statuses is not None and all(each["first_index"] > index for each in statuses.values())
 
