@@ -25,7 +25,7 @@ async def commit(client: LineClient, requests: list[bytes]) -> bytes:
     return (await client.replies(len(requests) + 2))[-1]
 
 
-async def test_the_pieces_of_a_file_and_the_work_on_them_are_limited(make_cluster: MakeCluster) -> None:
+async def test_the_pieces_of_a_file_are_limited_but_appends_to_it_are_not(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, **QUICK_ELECTIONS)
     await cluster.start()
     async with connected(cluster.port(1)) as client:
@@ -37,7 +37,8 @@ async def test_the_pieces_of_a_file_and_the_work_on_them_are_limited(make_cluste
         assert (await join(client, "f", 1 << 9, 2)).startswith(b"ERR_CMD_ERR the file would consist of more than")
         assert (await client.read("f")).content == seed[:1] * (1 << 9)
         assert (await commit(client, [change("append", "f", b"x")] * 10)).startswith(b"OK")
-        assert b"do it in parts" in await commit(client, [change("append", "f", b"x")] * 1000)
+        assert (await commit(client, [change("append", "f", b"x")] * 1000)).startswith(b"OK")
+        assert (await client.read("f")).content == seed[:1] * (1 << 9) + b"x" * 1010
         assert (await commit(client, [change("append", "seed", b"x")] * 1000)).startswith(b"OK")
 
 
