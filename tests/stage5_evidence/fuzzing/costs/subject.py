@@ -14,7 +14,7 @@ from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.resources import compactor, pruner
 from fileserver.server.resources.cluster_date import ClusterDate
-from fileserver.server.resources.sealing import SealingJob
+from fileserver.server.resources.sealing import IDLE_LOOK_US, SealingJob
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
 from fileserver.store.formats.survey import SnapshotSurvey
@@ -28,6 +28,7 @@ _HISTORY_BYTES: Final = 1 << 16
 """Small, so that the history's own limit doesn't look like growth."""
 _FREE_BYTES: Final = 36 << 20
 _STEPS_PER_COST: Final = 10
+_BUSY_US: Final = 30_000
 _RECEIVED_AT_ONCE: Final = 1 << 16
 
 
@@ -55,7 +56,7 @@ class Subject:
     """A server with one client."""
 
     def __init__(self, size: int, steps: Iterable[str]) -> None:
-        """Build a state. Compaction gets some time after each repetition."""
+        """Build a state. Compaction and sealing get some time after each repetition."""
         self.store: Final = Store(History(_HISTORY_BYTES))
         self.take_turn: Callable[[Callable[[], object]], object] = lambda turn: turn()
         """Replace this to measure the turns."""
@@ -86,7 +87,7 @@ class Subject:
         for step in steps:
             self.run(step)
             if step.startswith("N"):
-                self._idle(compactor.LOOK_US + compactor.BUSY_LOOK_US)
+                self._idle(max(compactor.LOOK_US, IDLE_LOOK_US) + _BUSY_US)
 
     def run(self, step: str) -> None:
         """Run a step of a recipe."""
