@@ -283,7 +283,7 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
 
 def _blob_options(config: ClusterConfig) -> BlobOptions:
     wanted_bytes = config.content_memory_bytes
-    return BlobOptions(memory_bytes=usable_bytes() // 2 if wanted_bytes is None else wanted_bytes)
+    return BlobOptions.within(usable_bytes() // 2 if wanted_bytes is None else wanted_bytes)
 
 
 def _transport(

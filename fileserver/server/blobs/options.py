@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import attrs
+
+_UNSAVED_BYTES_MIN: Final = 8 << 20
+_UNSAVED_BYTES_MAX: Final = 64 << 20
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -11,7 +16,7 @@ class BlobOptions:
 
     memory_bytes: int
     """How much memory the content of all files may take. What small files leave of it is the cache."""
-    unsaved_bytes_max: int = 64 << 20
+    unsaved_bytes_max: int = _UNSAVED_BYTES_MAX
     """With more than this waiting to be written, the log and fetching slow down. With twice as much, applying waits."""
     written_at_once_bytes: int = 16 << 20
     """More than a follower gets between two saves of its log, so that slowing down is enough."""
@@ -22,3 +27,9 @@ class BlobOptions:
     """The time between the end of one round and the next."""
     repair_pause_us: int = 10_000_000
     """How often to ask again for a blob that no other server could send."""
+
+    @classmethod
+    def within(cls, memory_bytes: int) -> BlobOptions:
+        """Return options under which a small ``memory_bytes`` also limits the content that waits for a slow disk."""
+        unsaved_bytes_max = min(max(memory_bytes, _UNSAVED_BYTES_MIN), _UNSAVED_BYTES_MAX)
+        return cls(memory_bytes=memory_bytes, unsaved_bytes_max=unsaved_bytes_max)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
 import trio
 from crc32c import crc32c
 
@@ -58,3 +59,15 @@ async def test_a_file_from_before_a_restart_waits_for_the_entry_that_frees_it(
     raft.persisted_index = 2
     await trio.sleep(1)
     assert directory.ids() == set()
+
+
+@pytest.mark.parametrize(("memory_mib", "waiting_mib"), [(0, 16), (24, 48), (1024, 128)])
+async def test_applying_waits_once_unsaved_blobs_fill_the_memory(tmp_path: Path, memory_mib, waiting_mib) -> None:
+    directory, store, saturated = BlobDirectory(OsFileSystem(), tmp_path, DiskHealth()), Store(), []
+    node, runtime = SimpleNamespace(set_saturated=saturated.append), TrioRuntime(at_once)
+    cache, options = BlobCache(store.sealer.table, lambda: 0), BlobOptions.within(memory_mib << 20)
+    states = BlobStates(directory.recover())
+    writer = BlobWriter(directory, store, node, states, cache, FetchQueue(runtime), options, runtime, print)
+    for number in range(1, 200):
+        writer.add(store.sealer.table.open(BlobId(number, 1 << 20, 0)))
+    assert saturated.index(True) == waiting_mib
