@@ -11,11 +11,12 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from fileserver.model.contents import pieces_of
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name, without_times
 from fileserver.model.users import Rights
 from fileserver.model.versions import VERSION_4
-from fileserver.store.content.layout import Layout
+from fileserver.store.content.layout import STEPS_PER_PIECE, Layout
 from fileserver.store.content.undo import Range, undo_record
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
@@ -27,6 +28,7 @@ from fileserver.store.tables.multipart_table import UploadChange, growth_of, unu
 WRITE: Final = EventKind.WRITE
 APPEND: Final = EventKind.APPEND
 DELETE: Final = EventKind.DELETE
+_STEPS_PER_UNDO_PIECE: Final = 40
 _Moved: TypeAlias = dict[tuple[Name, int], int | None]
 """For each name and version whose content moves, the content's lineage in the history, once it has one."""
 
@@ -152,10 +154,14 @@ class Commit:
                     is_append = earlier.is_append and change.is_append
                     change = earlier._replace(new=new, version=version, is_append=is_append, only_times=False)
             changes[version] = change
+        paused_at, meter = state.meter.steps, state.meter
         for count, (version, own) in enumerate(edits.items(), 1):
-            if not count % state.meter.slice_files:
+            if not count % meter.slice_files or meter.steps - paused_at >= meter.slice_steps:
+                paused_at = meter.steps
                 yield
             if own is not None:
+                if count > 1:
+                    meter.check_budget()
                 changes[version] = self._with_undo(changes[version], own)
         return (yield from self._with_renames(changes, renames)) if renames else [*changes.values()]
 
@@ -177,6 +183,9 @@ class Commit:
         if layout is None or layout.content is not old.content:  # The change began with an append.
             layout = Layout.of(old.content)
         undo = undo_record(layout, [edit.edited for edit in edits if edit.edited])
+        self._state.meter.charge(_STEPS_PER_UNDO_PIECE * len(pieces_of(undo or ())))
+        if edits[0].old and edits[0].old.version != old.version:  # Charges mustn't depend on a cached layout.
+            self._state.meter.charge(STEPS_PER_PIECE * len(layout.pieces))
         return change._replace(undo=undo, freed_bytes=sum(edit.freed_bytes for edit in edits))
 
     # The history and the table
