@@ -27,7 +27,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
-from itertools import chain, groupby, islice, pairwise
+from itertools import chain, count, groupby, islice, pairwise
 from typing import Any, Final, NamedTuple
 
 import cbor2
@@ -37,7 +37,7 @@ from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.released import history as released
-from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_small
+from fileserver.store.formats.shared_content import SHARED_BYTES_MIN, PieceReader, PieceWriter, encode_small
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
     CURRENT_LINEAGES,
@@ -212,6 +212,7 @@ class HistoryRestore:
         """Begin with the fields of the ``HISTORY``, after the files have been loaded."""
         require_numbers(*fields)
         self._history, self._table, self._reader = state.history, state.table, reader
+        self._kept = state.kept
         self._head = head = _Head(*fields)
         self._lineages = self._replaced_bytes = self._in_lineages = self._last_change = 0
         self._ropes: deque[Rope] = deque()
@@ -294,6 +295,8 @@ class HistoryRestore:
             whole = [self._file(name).content if it == SHARED else it for name, it in zip(names, contents, strict=True)]
             for content, size in zip(whole, sizes, strict=True):
                 _check_content(content, size)
+            if max(sizes) >= SHARED_BYTES_MIN:
+                whole = [*map(self._shared, names, count(self._history.next_version), whole)]
             # Release 0.4.0 let a run share the content of a compacted file, but a run holds only small content.
             contents = tuple([None if type(each) is tuple and not is_small(each) else each for each in whole])
         return WriteRun(tuple(names), contents, tuple(sizes), clock_us, tuple(deadlines), tuple(clients))
@@ -313,7 +316,14 @@ class HistoryRestore:
         if isinstance(content, tuple) and not is_small(content):
             lineage = released.adopt_written(self._history, name, content, end, is_shared=field == SHARED)
             content = None
+        elif end - start >= SHARED_BYTES_MIN:
+            content = self._shared(name, self._history.next_version, content)
         return OneChange(name, int(EventKind(kind)), clock_us, client, deadline_us, start, end, content, lineage)
+
+    def _shared(self, name: Name, version: int, content: Content | None) -> Content | None:
+        """Return the equal content of the kept version or the renamed file that a write has become, if any."""
+        holder = self._kept.find(name, version) or self._table.get(self._table.name_of(version) or name)
+        return holder.content if holder and holder.content == content else content
 
     def _read_replaced(self, fields: Sequence[Any]) -> None:
         history = self._history

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import lzma
+import tracemalloc
 from pathlib import Path
 from typing import Any
 
 import cbor2
 import pytest
 
-from fileserver.model.commands import ForgetContent, Proposal, Purge, Write
+from fileserver.model.commands import ForgetContent, Proposal, Purge, SetRule, Write
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.users import Author
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
@@ -31,6 +33,7 @@ from tests.stage1_fileserver.store.store_commands import (
     delete,
     new_store,
     propose,
+    rename,
     restored,
     run,
     write,
@@ -198,3 +201,21 @@ def test_replaced_attributes_count_against_the_limit() -> None:
     run(store, *[propose(Write(b"a", b"", 0, (("note", f"{each:8000}"),))) for each in range(100)])
     store.advance(GRACE_US)
     assert 40_000 < sum(map(len, store.snapshot())) < 100_000
+
+
+@pytest.mark.parametrize("has_rule", [False, True])
+def test_content_of_kept_versions_and_renamed_files_is_loaded_once(has_rule: bool) -> None:
+    store, names, size = new_store(), [b"%d" % number for number in range(50)], 20_000
+    if has_rule:
+        run(store, propose(SetRule(b"", int(RuleState.KEEPING), 0, 2)))
+    run(store, *[write(name, name.ljust(size), flags=int(name) % 2) for name in names])
+    run(store, *[delete(name) if has_rule else rename(name, b"new" + name) for name in names])
+    chunks = [*store.snapshot()]
+    tracemalloc.start()
+    try:
+        copy = restored(chunks)
+        loaded_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert listed(copy) == listed(store)
+    assert loaded_bytes < 1.4 * size * len(names)
