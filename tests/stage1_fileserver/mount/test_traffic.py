@@ -83,3 +83,17 @@ def test_a_part_of_a_large_file_is_read_by_range(relay, directory, client):
     with open(directory / "large", "rb", buffering=0) as file:
         assert os.pread(file.fileno(), 4096, 10 << 20) == bytes(4096)
     assert relay.received_bytes - before < 1 << 20
+
+
+def test_many_patches_of_a_large_file_are_saved_in_parts(relay, directory):
+    """Each patch is charged for all pieces of its file, so a full transaction could be refused."""
+    with open(directory / "patched", "wb", buffering=0) as file:
+        file.truncate(40 << 20)
+        os.fsync(file.fileno())
+        start = len(relay.sent)
+        for number in range(600):
+            os.pwrite(file.fileno(), b"x", 1000 * number)
+        os.fsync(file.fileno())
+    counts = [each.count(b"patch counted/") for each in CHANGE.split(relay.sent[start:])]
+    assert sum(counts) >= 600
+    assert max(counts) <= 257
