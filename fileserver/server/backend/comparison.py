@@ -112,11 +112,11 @@ class Comparison:
         self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
         self.large_bytes, self.unreadable = 0, None
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
-        while files := checkpoint.next_slice(SLICE_FILES, SLICE_BYTES):
+        while (files := checkpoint.next_slice(SLICE_FILES, SLICE_BYTES)) is not None:
             if not await self._add(digest, files, checkpoint):
                 checkpoint.close()
                 return
-            self.files += 0 if SEPARATOR in files[0][0] else len(files)
+            self.files += 0 if files and SEPARATOR in files[0][0] else len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             self._report(checkpoint, digest.hexdigest())
 

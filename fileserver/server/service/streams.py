@@ -43,7 +43,7 @@ from fileserver.server.service.kept_streams import KeptStreams, Pages
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST, Scheduler
 from fileserver.store.tables.files.views import StoreView
-from fileserver.store.tables.kept.dump_view import DumpView
+from fileserver.store.tables.kept.dump_view import DumpView, next_of_both
 from fileserver.store.tables.kept.row_index import RowIndex
 
 PAGE_ITEMS: Final = 300
@@ -240,7 +240,11 @@ class Streams:
             yield DumpHead(store.version, count, settings.encode() if query.with_settings else b"", has_origins)
             known = None if query.known is None else KnownContent(query.known)
             limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
-            while view in self._dumps and (files := view.next_slice(*limits) or kept.next_slice(*limits)):
+            while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:
+                if not files:  # An empty page lets the turn end among many newer files.
+                    caller.account.cost += ITEM_COST * _HALF_PAGE_ITEMS
+                    yield FilePage([], 0)
+                    continue
                 caller.account.cost += 2 * ITEM_COST * len(files)
                 if known is not None:
                     yield from self._with_fingerprints(caller, query, FilePage(files, clock_us), known)

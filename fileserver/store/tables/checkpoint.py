@@ -10,7 +10,7 @@ import attrs
 
 from fileserver.model.files import File, Name
 from fileserver.store.tables.files.views import StoreView
-from fileserver.store.tables.kept.dump_view import DumpView
+from fileserver.store.tables.kept.dump_view import DumpView, next_of_both
 
 
 @attrs.frozen(slots=True, eq=False)
@@ -27,9 +27,9 @@ class CheckpointState:
     digests: dict[int, bytes] = attrs.field(factory=dict)
     """The digest that each server has reported so far, by its id."""
 
-    def next_slice(self, limit: int, limit_bytes: int) -> list[tuple[Name, File]]:
-        """Return the next files, and after them the kept versions; nothing at the end."""
-        return self.view.next_slice(limit, limit_bytes) or self.kept.next_slice(limit, limit_bytes)
+    def next_slice(self, limit: int, limit_bytes: int) -> list[tuple[Name, File]] | None:
+        """Return the next files, and after them the kept versions; None at the end. A slice may be empty."""
+        return next_of_both(self.view, self.kept, limit, limit_bytes)
 
     def close(self) -> None:
         """Release the content that only this checkpoint still needs."""

@@ -50,3 +50,10 @@ def test_only_digests_of_the_last_checkpoint_are_kept() -> None:
     early, late = propose(ReportDigest(b"a", 1, b"early")), propose(ReportDigest(b"a", 2, b"late"))
     run(store, early, propose(Checkpoint(b"a")), propose(Checkpoint(b"b")), late, propose(ReportDigest(b"b", 3, b"ok")))
     assert store.checkpoint.digests == {3: b"ok"}
+
+
+def test_newer_files_are_passed_in_slices() -> None:
+    store = new_store()
+    run(store, write(b"z"), checkpoint(b"x"), *[write(b"%d" % number) for number in range(30)])
+    assert store.checkpoint is not None
+    assert [store.checkpoint.next_slice(10, 99) for _ in range(5)] == [[], [], [], [(b"z", File(1, 0, 0, b""))], None]

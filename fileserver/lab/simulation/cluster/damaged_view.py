@@ -23,9 +23,14 @@ class DamagedView:
     is_damaged: bool = False
     """False as long as there was no content to damage."""
 
-    def next_slice(self, *limits: int) -> Sequence[tuple[bytes, File]]:
+    @property
+    def closed(self) -> bool:
         """See StoreView."""
-        files = dict(self.view.next_slice(*limits))
+        return self.view.closed
+
+    def step(self, *limits: int) -> Sequence[tuple[bytes, File]]:
+        """See StoreView."""
+        files = dict(self.view.step(*limits))
         name = max(files, key=lambda name: files[name].size, default=None)
         if name is not None and files[name].size and not self.is_damaged:
             self.is_damaged = True

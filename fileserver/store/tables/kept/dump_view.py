@@ -17,6 +17,7 @@ from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.store.content.undo import is_record
+from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, TOMBSTONE, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
@@ -107,3 +108,9 @@ class DumpView:
     def close(self) -> None:
         """Release the rows."""
         self._rows = iter(())
+
+
+def next_of_both(view: StoreView, kept: DumpView, limit: int, limit_bytes: int) -> list[tuple[Name, File]] | None:
+    """Return the next files, and after them the rows; None at the end. A slice of only newer files is empty."""
+    files = [] if view.closed else view.step(limit, limit_bytes)
+    return (kept.next_slice(limit, limit_bytes) or None) if view.closed else files

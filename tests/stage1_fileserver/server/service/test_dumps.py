@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from itertools import dropwhile
+from operator import not_
+
 import pytest
 
 from fileserver.model.answers import FilePage, Fingerprints
@@ -200,3 +203,17 @@ def test_a_dump_leaves_out_the_content_that_the_client_has(client: Client, other
     client.asks(b"rename a c\r\npatch b 0 1\r\nz\r\n")
     known = [packed[:16], packed[16:], *(b"%c%015d" % (43 + number % 80, number) for number in range(others))]
     assert dump(b"".join(sorted(known)))[1] == {b"b": b"z", b"c": b""}
+
+
+def test_a_dump_passes_many_newer_files_in_several_turns(client: Client) -> None:
+    large = write_large(client.backend, b"a", 16)  # The dump waits for its reader after this file.
+    client.backend.apply(Write(b"z", b"x"))
+    client.sends(b"dump\r\n")
+    client.server.complete_all()
+    client.backend.apply(*[Write(b"new%d" % number, b"") for number in range(20 * PAGE_ITEMS)])
+    parts = [client.takes()]
+    for _ in range(200):
+        client.server.turn()
+        parts.append(client.takes())
+    assert b"".join(parts) == b"DUMP 2 2\r\n" + file(b"a", 1, large) + file(b"z", 2) + b"END\r\n"
+    assert [*dropwhile(not_, reversed(parts))].count(b"") > 2
