@@ -273,6 +273,7 @@ class Changes:
         # A file that grows in many steps extends its last hole, instead of getting a piece each time.
         hole = len(before.pieces[-1]) if 0 < start < offset and is_hole(before.pieces[-1]) else 0
         inserted = join_all((self._zeros_of(offset - start + hole), content))
+        self._state.meter.charge(STEPS_PER_PIECE * len(range(*before.places(start, end))))
         after = before.spliced(start - hole, end, inserted, self._state.sealer.seal_all)
         origin = self._origin_after(old)
         new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us, origin)

@@ -9,7 +9,7 @@ from tests.stage1_fileserver.store.store_commands import copy, new_store, propos
 from tests.stage1_fileserver.store.test_meter import NAMES, TOO_MUCH, sliced
 
 
-@pytest.mark.parametrize(("has_rule", "pieces"), [(True, 600)])
+@pytest.mark.parametrize(("has_rule", "pieces"), [(True, 600), (False, 4000)])
 def test_cutting_off_many_pieces_pauses_and_is_charged(has_rule, pieces, monkeypatch):
     store, size = new_store(), pieces * BLOB_BYTES_MAX
     run(store, write(b"a"), propose(c.Truncate(b"a", size, size)), *[copy(b"a", name) for name in NAMES[:20]])
