@@ -31,6 +31,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from io import BytesIO
+from itertools import chain
 from typing import Final
 
 import attrs
@@ -73,6 +74,7 @@ from fileserver.store.tables.freeing import free_in_steps
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import last_skipped_version
 from fileserver.store.tables.kept.version_table import Change
+from fileserver.store.tables.multipart_table import unused_growth_of
 
 EXPIRED_AT_ONCE: Final = 250
 """Files that expire in one step, which takes about 2 ms."""
@@ -232,12 +234,18 @@ class Store(State):
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:
-            self.table.quotas.counts_unused = True
-            for limits in self.table.limits() if self.table.unused or self.multipart.entries else ():
-                self.set_quota(*limits)
+            self._count_unused_bytes()
         if cluster_version >= BLOBS_SINCE and not self.sealer.next_number:
             self.sealer.next_number = 1
             self._migration = self._seal_large_files() if self.table.large_bytes else None
+
+    def _count_unused_bytes(self) -> None:
+        quotas = self.table.quotas
+        quotas.counts_unused = True
+        if quotas.by_prefix:
+            in_uploads = [unused_growth_of((None, upload), quotas) for upload in self.multipart.copy_unsorted()]
+            for name, size in chain(self.table.unused.items(), *in_uploads):
+                quotas.add_unused(name, size)
 
     @property
     def can_seal(self) -> bool:

@@ -251,7 +251,6 @@ class StoreRestore:
     _totals: _Totals | None = attrs.field(default=None, init=False)
     """What the header says."""
     _history: HistoryRestore | None = attrs.field(default=None, init=False)
-    _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
     _reader: PieceReader = attrs.field(init=False, repr=False)
     _short: ShortValues = attrs.field(factory=ShortValues, init=False, repr=False)
     _columns: ColumnReader = attrs.field(factory=ColumnReader, init=False, repr=False)
@@ -313,8 +312,6 @@ class StoreRestore:
         # Its limits may be lower than those of the server that made the snapshot.
         state.history.trim(state.clock_us)
         state.table.finish_loading()
-        for quota in self._quotas:
-            state.set_quota(*quota)
         self._replace(state)
 
     def _read_header(self, fields: list[Any]) -> None:
@@ -403,7 +400,7 @@ class StoreRestore:
             require_numbers(bytes_max, files_max)
             if type(prefix) is not bytes:
                 raise BadSnapshot("the prefix of a quota is not a byte string")
-            self._quotas.append((prefix, bytes_max, files_max))
+            self._state.set_quota(prefix, bytes_max, files_max)  # Files and rows are counted as they arrive.
 
     def _read_leases(self, fields: list[Any]) -> None:
         load_leases(self._state.locks, fields)

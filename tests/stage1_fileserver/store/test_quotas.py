@@ -33,6 +33,9 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
+from tests.stage1_fileserver.store.test_edit_costs import lines_of
+from tests.stage1_fileserver.store.test_edits import patch, store_with
+from tests.stage1_fileserver.store.test_kept_versions import keep
 
 OVER = [OVER_QUOTA]
 
@@ -134,3 +137,19 @@ def test_a_change_counts_once_for_each_of_its_quotas_among_many() -> None:
     assert [each for each in used(store) if each[1]] == [(b"7/", 4, 1), (b"8/", 5, 1), (b"7", 7, 2), (b"7/a", 4, 1)]
     run(store, quota(b"7", 0, 0), quota(b"7/", 0, 0))
     assert run(store, write(b"7/b", b"123456"), write(b"8/b", b"1")) == [4, *OVER]
+
+
+def test_the_last_step_of_a_restore_does_not_count_the_files() -> None:
+    def lines_with(count: int) -> int:
+        (store, _), again = store_with(1 << 20, keep()), new_store()
+        run(store, quota(b"", 1 << 30), quota(b"a/", 1 << 30), patch(9, b"x"))
+        run(store, *[write(b"a/%d" % number, b"x") for number in range(count)], delete(b"a/0"))
+        restore = again.begin_restore()
+        for chunk in store.snapshot():
+            restore.feed(chunk)
+        lines = lines_of(restore.finish)
+        assert used(again) == used(store)
+        assert [each.unused_bytes for each in again.quotas] == [each.unused_bytes for each in store.quotas] == [1, 0]
+        return lines
+
+    assert lines_with(3000) == lines_with(10)

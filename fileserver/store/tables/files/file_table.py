@@ -420,6 +420,9 @@ class FileTable:
         """
         self.digest += (sum(map(mul, checksums, map(crc32, names))) + sum(checksums)) * (FLAGS_MAX + 1) << 160
         self.content_bytes += sum(sizes)
+        if self.quotas.by_prefix:
+            for name, size in zip(names, sizes, strict=True):
+                self.quotas.add(name, size, 1)
         if tuple in map(type, contents):
             self.large_bytes += sum(size for size in sizes if size > PIECE_BYTES)
             self.rope_bytes += sum(memory_of(content) for content in contents if type(content) is tuple)
