@@ -57,10 +57,11 @@ class LargeContentDisplacesSmall(BuggyServer):
         """Count all content as small."""
         trim = History.trim
 
-        def with_one_budget(history: History, *arguments: int) -> None:
+        def with_one_budget(history: History, *arguments: int, **options: int) -> bool:
             history.lineages.small_bytes += (large_bytes := min(history.lineages.large_bytes, history.limit_bytes))
-            trim(history, *arguments)
+            is_done = trim(history, *arguments, **options)
             history.lineages.small_bytes -= large_bytes
+            return is_done
 
         return patch.object(History, "trim", with_one_budget)
 
