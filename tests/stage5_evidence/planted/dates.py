@@ -24,7 +24,8 @@ class _OwnDate:
 class LifecycleByLeadersClock(BuggyServer):
     """Lifecycle rules delete new files while the leader's clock is ahead."""
 
-    conditions = _KEEPERS
+    # With three servers, a run that misses the bug takes most of the processor time that it may have.
+    conditions = _KEEPERS.replace("servers=3", "servers=1 clients=2")
 
     @contextmanager
     def patched(self) -> Iterator[None]:
