@@ -97,6 +97,7 @@ class AloneBackend:
         if len(results) == len(batch.proposals):
             batch.applied(results)
             return
+        self.memory.check()
         if self.memory.refusal is None:
             self._batches.append(confirmation(store.meter))
         self._batches.extend(batch.partly_applied(results, self.memory.refusal))

@@ -32,6 +32,7 @@ from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
+from fileserver.store.meter import UNCONFIRMED_BYTES_MAX
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
@@ -88,12 +89,16 @@ class ClusterBackend:
         )
         self._uploads: Final = PendingBlobs(node, blobs, self._clock)
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
+        self._next_check_bytes = 0
         self._clock_waiters: Final = ClockWaiters()
 
     # For the owner
 
     def turn(self) -> None:
         """Let the node take a turn. The replies that it leads to are ready to be sent afterwards."""
+        if self.store.meter.total_bytes >= self._next_check_bytes:  # The server that confirms relies on our report.
+            self._next_check_bytes = self.store.meter.total_bytes + UNCONFIRMED_BYTES_MAX // 2
+            self.memory.check()
         self._node.disk_space.is_memory_full = self.memory.refusal is not None
         if self._clock.was_suspended():
             self._give_up_late_requests()
@@ -109,6 +114,7 @@ class ClusterBackend:
 
     def _check_memory(self) -> Error | None:
         """Measure the free memory, and return an error if any server has too little."""
+        self.memory.check()
         elsewhere = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if self._node.disk_space.refuses_growth else None
         return self.memory.refusal or elsewhere
 

@@ -15,6 +15,7 @@ long as the free memory doesn't keep falling.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -68,6 +69,7 @@ class MemoryWatch:
     """How much memory was free or cache at the last check; None if that isn't known."""
     reserve_bytes: int | None = attrs.field(default=None, init=False)
     """How much has to stay free."""
+    _measure: Callable[[], object] = attrs.field(default=lambda: None, init=False)
     _most_bytes: int = attrs.field(default=0, init=False)
     """The most memory that the files have taken."""
     _trusted_free_bytes: int | None = attrs.field(default=None, init=False)
@@ -85,17 +87,24 @@ class MemoryWatch:
         except OSError as error:
             _log.warning("not watching how much memory is left", extra={"why": str(error)})
             return
-        reserves = 0.0
+
+        def measure() -> tuple[Memory, float]:
+            memory, files_bytes = free.read(), resident_bytes(store, has_disk=blobs is not None)
+            return memory, self.update(memory, files_bytes, 0 if blobs is None else _leaving_bytes(blobs))
+
+        self._measure, reserves = measure, 0.0
         while True:
             # Reading fails while too many files are open, for example.
             with suppress(OSError):
-                memory = free.read()
-                if blobs is None:
-                    reserves = self.update(memory, resident_bytes(store, has_disk=False))
-                else:
-                    reserves = self.update(memory, resident_bytes(store, has_disk=True), _leaving_bytes(blobs))
+                memory, reserves = measure()
+                if blobs is not None:
                     await self._resize_cache(blobs, memory)
             await trio.sleep(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
+
+    def check(self) -> None:
+        """Bring `refusal` up to date now. Do nothing unless `watch` has begun and the memory can be measured."""
+        with suppress(OSError):
+            self._measure()
 
     async def _resize_cache(self, blobs: BlobStore, memory: Memory) -> None:
         """Adapt the cache to the free memory, and to what small files have left of its budget."""

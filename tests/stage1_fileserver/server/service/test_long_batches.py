@@ -3,11 +3,13 @@
 from functools import partial
 
 import pytest
+from trio.testing import wait_all_tasks_blocked
 
 from fileserver.model.errors import NotApplied, OutcomeUnknown, Reason
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.resources.free_memory import FreeMemory, Memory
 from fileserver.server.service.service import Service
 from tests.support.fake_backend import Client
 
@@ -61,6 +63,18 @@ def test_requests_in_flight_are_refused_once_memory_is_short(monkeypatch):
     written, appended, deleted = map(server.replies, clients)
     assert (written, deleted, server.backend.store.lookup(b"a").size) == ([b"OK 1"], [b"OK"], 5)
     assert [b"not applied" in line for line in appended] == [False] * 5 + [True] * 3
+
+
+async def test_memory_is_measured_anew_before_it_is_confirmed(nursery, monkeypatch):
+    monkeypatch.setattr("fileserver.store.meter.UNCONFIRMED_BYTES_MAX", 50)
+    monkeypatch.setattr(FreeMemory, "read", lambda _: Memory(8 << 30, 16 << 30))
+    server = Server()
+    nursery.start_soon(server.backend.memory.watch, server.backend.store)
+    await wait_all_tasks_blocked()
+    monkeypatch.setattr(FreeMemory, "read", lambda _: Memory(1 << 20, 16 << 30))
+    first, *_, last = server.replies(server.send(b"append a 1\nx\n" * 8))
+    assert first == b"OK 1"
+    assert b"memory is nearly full" in last
 
 
 @pytest.mark.parametrize(
