@@ -1,0 +1,122 @@
+"""Stores more pictures than fit into memory, and reads them back after a restart and from a refilled server."""
+
+from __future__ import annotations
+
+import resource
+import shutil
+import socket
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from io import BufferedRWPair
+from random import Random
+from typing import Final
+
+from fileserver.config import Address
+from fileserver.lab.bench.local import await_settled, local_servers, process_figure, written_bytes
+from fileserver.lab.bench.scale_cases import Row, Run
+from fileserver.local_cluster.launcher import LocalCluster
+
+PICTURES: Final = 100_000
+PICTURE_BYTES: Final = 55_000
+CAP_BYTES: Final = 1 << 30
+WRITES_PER_BYTE_MAX: Final = 3
+_QUARTERS: Final = 4
+_CLIENTS: Final = 6
+_PIPELINED: Final = 16
+_PATIENCE_SECONDS: Final = 900.0
+_NOISE: Final = Random(0).randbytes(8 << 20)
+
+
+def measure(run: Run) -> Iterator[Row]:
+    """See the module's docstring."""
+    numbers = range(max(run.scaled(PICTURES), _QUARTERS))
+    with local_servers(run.servers, run.directory / "data") as cluster:
+        _restart(cluster, *cluster.ids)
+        yield from _fill(run, cluster, numbers)
+        peak_bytes = _peak_bytes(cluster)
+
+        run.tell("restarting all servers")
+        what = f"read back after a restart of {_restart(cluster, *cluster.ids):.0f} s"
+        yield _all(what, _count(_read, cluster.addresses, numbers), numbers)
+        peak_bytes = max(peak_bytes, _peak_bytes(cluster))
+
+        if run.servers >= 3:
+            run.tell("refilling an empty server")
+            cluster.kill(emptied := cluster.ids[-1])
+            shutil.rmtree(cluster.directory_of(emptied))
+            cluster.directory_of(emptied).mkdir()
+            what = f"read back from a server that was refilled in {_restart(cluster, emptied):.0f} s"
+            yield _all(what, _count(_read, cluster.addresses[-1:], numbers), numbers)
+        peak_bytes = max(peak_bytes, _peak_bytes(cluster))
+        yield Row("peak memory of a server", f"{peak_bytes >> 20} MiB", "under 1 GiB", peak_bytes < CAP_BYTES)
+
+
+def _fill(run: Run, cluster: LocalCluster, numbers: range) -> Iterator[Row]:
+    stored, ratios = 0, []
+    for quarter in range(_QUARTERS):
+        run.tell(f"writing quarter {quarter + 1}")
+        part, before = numbers[quarter::_QUARTERS], {pid: written_bytes(pid) for pid in cluster.pids}
+        stored += _count(_write, cluster.addresses, part)
+        await_settled(cluster, _PATIENCE_SECONDS)
+        ratios.append(max(written_bytes(pid) - before[pid] for pid in before) / (len(part) * PICTURE_BYTES))
+    yield _all(f"files of 55 KB stored on {run.servers} servers capped at 1 GiB", stored, numbers)
+    value, is_met = ", ".join(f"{ratio:.2f}" for ratio in ratios), max(ratios) < WRITES_PER_BYTE_MAX
+    yield Row("bytes written per byte, in each quarter", value, f"under {WRITES_PER_BYTE_MAX}", is_met)
+    run.tell("reading")
+    yield _all("read back", _count(_read, cluster.addresses, numbers), numbers)
+
+
+def _all(what: str, count: int, numbers: range) -> Row:
+    return Row(what, f"{count:,}", f"{len(numbers):,}", count == len(numbers))
+
+
+def _peak_bytes(cluster: LocalCluster) -> int:
+    return max(process_figure(pid, "status", "VmHWM") for pid in cluster.pids) << 10
+
+
+def _restart(cluster: LocalCluster, *server_ids: int) -> float:
+    """Kill servers, start them under the cap, and return after how many seconds they have caught up."""
+    cluster.kill(*(each for each in server_ids if each in cluster.running))
+    started_at = time.monotonic()
+    for server_id in server_ids:
+        cluster.launch(server_id)
+        resource.prlimit(cluster.pid(server_id), resource.RLIMIT_DATA, (CAP_BYTES, CAP_BYTES))
+    await_settled(cluster, _PATIENCE_SECONDS)
+    return time.monotonic() - started_at
+
+
+def _count(client: Callable[[BufferedRWPair, range], int], addresses: tuple[Address, ...], numbers: range) -> int:
+    """Divide the pictures between some connections, and return for how many the request has succeeded."""
+
+    def run_client(place: int) -> int:
+        own, address = numbers[place::_CLIENTS], addresses[place % len(addresses)]
+        with (
+            socket.create_connection((address.host, address.port), _PATIENCE_SECONDS) as link,
+            link.makefile("rwb") as stream,
+        ):
+            return sum(client(stream, own[start : start + _PIPELINED]) for start in range(0, len(own), _PIPELINED))
+
+    with ThreadPoolExecutor(_CLIENTS) as threads:
+        return sum(threads.map(run_client, range(_CLIENTS)))
+
+
+def _picture(number: int) -> bytes:
+    """Return content that can't be compressed, not even together with that of the next pictures."""
+    start = number * 1_000_003 % (len(_NOISE) - PICTURE_BYTES)
+    return _NOISE[start : start + PICTURE_BYTES]
+
+
+def _write(stream: BufferedRWPair, numbers: range) -> int:
+    stream.write(b"".join(b"write pictures/%d %d\r\n%b\r\n" % (n, PICTURE_BYTES, _picture(n)) for n in numbers))
+    stream.flush()
+    return sum(stream.readline().startswith(b"OK ") for _ in numbers)
+
+
+def _read(stream: BufferedRWPair, numbers: range) -> int:
+    stream.write(b"".join(b"read pictures/%d\r\n" % number for number in numbers))
+    stream.flush()
+    return sum(
+        stream.readline().startswith(b"CONTENTS ") and stream.read(PICTURE_BYTES + 2)[:-2] == _picture(number)
+        for number in numbers
+    )
