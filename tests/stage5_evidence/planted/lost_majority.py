@@ -64,9 +64,9 @@ class EndOfLogLostInRecovery(BuggyServer):
 class EmptySurvivorFoundsCluster(BuggyServer):
     """The server that a cluster was recovered from loses its disk, and acknowledges changes in a cluster of its own."""
 
-    conditions = "faults=recovery,lost-disk,partition fault-pause-us=1000000 servers=3 clients=2"
+    # The survivor has to lose its disk before the next recovery, so recoveries are the rarest fault.
+    conditions = f"faults=recovery{',lost-disk' * 4}{',partition' * 2} fault-pause-us=1000000 servers=3 clients=2"
     seconds = 60
-    first_seed = 44
 
     def start(self) -> None:
         """Ignore "new_cluster": false."""
