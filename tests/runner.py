@@ -268,7 +268,8 @@ def run_all(steps: list[Step], seconds_max: float) -> int:
         started_at = time.monotonic()
         with NamedTemporaryFile() as report:
             reporting = [f"--junit-xml={report.name}"] if step.command[0] == "pytest" else []
-            command = [*LOW_PRIORITY * step.is_in_background, sys.executable, "-m", *step.command, *reporting]
+            yields = step.is_in_background and len(steps) > 1
+            command = [*LOW_PRIORITY * yields, sys.executable, "-m", *step.command, *reporting]
             status = run_with_limit(command, seconds_max, env=environment, stdout=output, stderr=output)
             return step.title, status, time.monotonic() - started_at, failures_in(report.read())
 
