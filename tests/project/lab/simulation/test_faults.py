@@ -96,7 +96,7 @@ def test_members_leave_and_come_back() -> None:
 
 
 def test_a_majority_is_lost_for_good_and_one_server_begins_a_new_cluster() -> None:
-    simulation, seen = run("recovery", more="think-us=300000 files=3 initial-files=0")
+    simulation, seen = run("recovery", seconds=60, more="think-us=300000 files=3 initial-files=0")
     recoveries = simulation.faults.struck["recovery"]
     assert recoveries > 2
     assert simulation.consistency.model.first_version > recoveries * SKIPPED_VERSIONS
