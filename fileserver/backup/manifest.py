@@ -42,7 +42,7 @@ class Record(NamedTuple):
     """Describes the local file with one content."""
 
     checksum: bytes
-    """Its SHA-256, in hexadecimal."""
+    """The content's SHA-256, in hexadecimal."""
     size: int
     mtime_ns: int
     """A local file with another time has been edited, or found to be damaged."""

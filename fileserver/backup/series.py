@@ -46,7 +46,7 @@ class Saved:
 
     path: Path
     dump: Dump
-    """It has been read."""
+    """Already read to its end."""
     fetched_bytes: int
 
 

@@ -129,7 +129,7 @@ class DirectorySource(Source):
         return self.manifest.checksum
 
     def pieces(self, record: Record) -> Iterator[bytes]:
-        """Yield a content. Raises DamagedContent before the last piece, so that no upload of it can complete."""
+        """Yield a file's content. Raises DamagedContent before the last piece, so that its upload can't complete."""
         try:
             with self._open(record.path) as file:
                 digest = sha256(piece := file.read(PIECE_BYTES))

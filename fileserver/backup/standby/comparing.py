@@ -25,7 +25,7 @@ class Match(NamedTuple):
     target_version: int
     """A copy with a higher version has been changed since."""
     digests: bytes = b""
-    """Those of the blocks of a large file."""
+    """One for each block of a large file."""
 
 
 class Page(NamedTuple):

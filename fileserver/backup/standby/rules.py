@@ -22,7 +22,7 @@ class RuleCopier:
 
     def __init__(self, pair: Pair, warn: Callable[[str], None]) -> None:
         self.prefixes: tuple[Name, ...] = ()
-        """Those under which the source keeps versions."""
+        """The prefixes under which the source keeps versions."""
         self._pair: Final = pair
         self._warn: Final = warn
         self._copied: dict[Name, SetRule] = {}

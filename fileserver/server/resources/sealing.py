@@ -60,7 +60,7 @@ class SealingJob:
     _sleep: Callable[[int], Awaitable[None]]
     _may_propose: Callable[[], bool]
     _loose_bytes_min: int
-    """So much content is never sealed."""
+    """Sealing begins above this amount."""
     _loose_bytes_max: int
     """Beyond this, even content that keeps changing is sealed."""
     _twins: OrderedDict[tuple[int, int], _Version] = attrs.field(factory=OrderedDict, init=False)

@@ -90,7 +90,7 @@ def unseal(command: Unseal, state: State) -> None:
         if found != number or not low <= start < end <= high:
             return None
         loose = data[offset + start - low : offset + end - low]
-        # No `Seal` would follow for so many pieces.
+        # No `Seal` would follow for a file with this many pieces.
         return sealed(loose, 0, state.sealer.seal_medium) if len(pieces) > FEW_PIECES else loose
 
     def replaced(it: Piece) -> Content:

@@ -18,7 +18,7 @@ _PATIENCE_SECONDS: Final = 300.0
 
 
 def measure(run: Run) -> Iterator[Row]:
-    """See the module's docstring. The memory of an empty server doesn't count."""
+    """Measure a returning follower's peak memory. The memory of an empty server doesn't count."""
     files = run.scaled(FILES)
     size_bytes = files * FILE_BYTES
     settings: dict[str, Any] = {"snapshot_log_bytes": size_bytes // 16, "history_bytes": size_bytes // 100}

@@ -22,7 +22,7 @@ _READ_EVERY: Final = 37
 
 
 def measure(run: Run) -> Iterator[Row]:
-    """See the module's docstring."""
+    """Measure the memory that a day of kept versions takes."""
     changes = range(FILES * run.scaled(MINUTES))
     with (
         local_servers(run.servers, run.directory / "data", content_memory_bytes=CACHE_BYTES) as cluster,

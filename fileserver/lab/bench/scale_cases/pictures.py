@@ -29,7 +29,7 @@ _NOISE: Final = Random(0).randbytes(8 << 20)
 
 
 def measure(run: Run) -> Iterator[Row]:
-    """See the module's docstring."""
+    """Store the pictures, and read them back after a restart and from a refilled server."""
     numbers = range(max(run.scaled(PICTURES), _QUARTERS))
     with local_servers(run.servers, run.directory / "data") as cluster:
         _restart(cluster, *cluster.ids)

@@ -136,7 +136,7 @@ class FileTable:
     unused: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
     layouts: dict[Name, Layout] = attrs.field(factory=dict, init=False)
-    """Those of the files that have unused or enclosed bytes, or many pieces."""
+    """The layouts of the files that have unused or enclosed bytes, or many pieces."""
     reshaped: dict[Name, None] = attrs.field(factory=dict, init=False)
     """The names whose layouts have changed. It isn't replicated: the compactor removes what it has looked at."""
     _loaded_layouts: dict[int, Layout] = attrs.field(factory=dict, init=False)
