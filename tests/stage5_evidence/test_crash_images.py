@@ -239,9 +239,9 @@ class TestTheJudgeSees:
         case = flips.log_case()
         find_log = recovery.find_log
 
-        def deleting(filesystem: Any, directory: Path, names: Any, identity: Any, covered_index: int) -> Any:
+        def deleting(filesystem: Any, directory: Path, names: Any, *others: Any) -> Any:
             try:
-                return find_log(filesystem, directory, names, identity, covered_index)
+                return find_log(filesystem, directory, names, *others)
             except storage.LogCorrupt:
                 filesystem.unlink(directory / names[-1])
                 raise
