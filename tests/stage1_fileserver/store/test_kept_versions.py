@@ -210,6 +210,7 @@ def test_a_version_takes_less_than_300_bytes(versions):
         tracemalloc.stop()
         return size
 
+    memory(keep())  # When coverage is measured, the first run of each line allocates memory.
     assert memory(keep()) - memory() < 300 * 1000
 
 
