@@ -5,7 +5,8 @@
 ``/readyz``, ``/health``
     200 while this server can serve, else 503, for load balancers. It can serve when it knows a leader, has caught up
     with the log once since it started, and nothing has failed. With full disks or memory the status is still 200: reads
-    work, and no other server would accept changes either. The text then says so instead of ``ok``.
+    work, and no other server would accept changes either. The text then says so instead of ``ok``. After that
+    line, ``/health`` has one for each of the server's problems (:mod:`fileserver.model.problems`).
 ``/status``
     The reply to the line protocol's ``status``, as JSON.
 ``/metrics``
@@ -28,6 +29,7 @@ from urllib.parse import unquote_to_bytes
 
 from fileserver.host.problems import MEDIA_TYPE, Problem
 from fileserver.host.responses import Response
+from fileserver.model.problems import problems_of
 
 Status = Callable[[], Mapping[str, Any]]
 Metrics = Callable[[], str]
@@ -84,7 +86,10 @@ def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, ga
         code = HTTPStatus.OK if trouble is None else HTTPStatus.SERVICE_UNAVAILABLE
         limits = READ_ONLY if now.get("read_only") else MEMORY_FULL if now.get("memory_full") else ""
         no_files = f"ok, but without files over HTTP: {gateway_trouble}" if gateway_trouble else ""
-        return text_response(code, f"{trouble or limits or no_files or 'ok'}\n")
+        lines = [trouble or limits or no_files or "ok"]
+        if path == b"/health":
+            lines += [f"{problem.severity}: {problem}" for problem in problems_of(now)]
+        return text_response(code, "".join(f"{line}\n" for line in lines))
     return text_response(HTTPStatus.OK, f"{json.dumps(now, indent=1)}\n", {"Content-Type": "application/json"})
 
 

@@ -12,7 +12,9 @@ Ports with the same files switch to new ones together, or not at all.
 from __future__ import annotations
 
 import logging
+import re
 import ssl
+import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, TypeAlias
@@ -22,10 +24,11 @@ import trio
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.config.addresses import ALL_INTERFACES
 from fileserver.host.tls_acceptor import TlsPort
+from fileserver.model.problems import seconds_until_expiring
 from raftnode.network.sockets.tls_network import PeerTls
 from raftnode.network.tls.certificates import AlertingObject, ReplaceableContext, client_context, server_context
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
-from raftnode.network.tls.trial import Check, Trial, try_certificate
+from raftnode.network.tls.trial import Check, Trial, Validity, try_certificate
 
 CHECK_SECONDS: Final = 2.0
 """How often to look whether certificate files have changed."""
@@ -68,14 +71,26 @@ class Encryption:
     @property
     def expires_at(self) -> dict[str, int]:
         """When each port's certificate or an authority that the port depends on expires, in seconds since 1970."""
-        found = {}
-        for port, each in self._of_port.items():
-            trial = each.trial
-            found[port] = trial.expires_at
-            # Clients can come from any authority. Other servers report their own.
-            if port != "peer" and self._verify_mode(port) != ssl.CERT_NONE and trial.authorities_expire_at:
-                found[port] = min(trial.expires_at, trial.authorities_expire_at)
-        return found
+        return {port: min(each.expires_at for each in self._validities(port)) for port in self._of_port}
+
+    def status(self) -> list[dict[str, object]]:
+        """Describe each set of files for the server's status, by the certificate that needs replacing first."""
+        now = int(time.time())
+        described: list[dict[str, object]] = []
+        for each in self._all:
+            lives = [(end - now, end - begin) for port in each.hosts for begin, end in self._validities(port)]
+            left, lifetime = min(lives, key=lambda life: seconds_until_expiring(*life))
+            described.append(
+                {"ports": [*each.hosts], "seconds_left": left, "lifetime_seconds": lifetime, "refused": each.refusal}
+            )
+        return described
+
+    def _validities(self, port: str) -> list[Validity]:
+        """Return the dates of all certificates that a port depends on."""
+        trial = self._of_port[port].trial
+        # Clients can come from any authority. Other servers report their own.
+        verifies_clients = port != "peer" and self._verify_mode(port) != ssl.CERT_NONE
+        return trial.chain + trial.authorities if verifies_clients else trial.chain
 
     def dialling(self, port: str) -> ssl.SSLContext | None:
         """Make a context for connecting to this port of other servers; None if it has no TLS."""
@@ -148,6 +163,8 @@ class _Certificates:
         self._contexts: Final[list[tuple[ReplaceableContext, Callable[[TlsContents], ssl.SSLContext]]]] = []
         self._stamp: tuple[object, ...] = ()
         self._reported: tuple[object, ...] = ()
+        self.refusal: str | None = None
+        """Why the files on disk aren't in use. Everybody can read the status, so this names no directories."""
         if "peer" in hosts:
             for check, failure in self._trials[hosts["peer"]].failures.items():
                 if check is not Check.DATES:
@@ -179,13 +196,16 @@ class _Certificates:
         try:
             contents = files.read()
             if contents == self.trial.contents:
+                self.refusal = None
                 return False
             self._switch_to(contents)
         except CertificateError as error:
+            self.refusal = re.sub(r"\S*/", "", error.why)
             reported, self._reported = self._reported, (self._stamp, error.why)
             if reported != self._reported:
                 raise
             return False
+        self.refusal = None
         return True
 
     def _switch_to(self, contents: TlsContents) -> None:

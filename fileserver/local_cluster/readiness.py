@@ -24,6 +24,7 @@ from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster.certificates import client_files
 from fileserver.model.answers import Status
 from fileserver.model.errors import Reason
+from fileserver.model.problems import awaiting_upgrade
 from fileserver.model.queries import GetStatus
 from fileserver.protocol.error_parser import parse_failure
 from fileserver.protocol.requests import Quit
@@ -92,12 +93,6 @@ def why_not_ready(statuses: Statuses) -> str | None:
     """Like `why_no_running_leader`, but also wait for the cluster version."""
     obstacle = why_no_running_leader(statuses)
     return obstacle or ("the cluster version hasn't risen" if awaiting_upgrade(statuses) else None)
-
-
-def awaiting_upgrade(statuses: Statuses) -> list[int]:
-    """Return the servers that don't use the highest cluster version yet that all of these support."""
-    supported = min(status.get("supported_version", 1) for status in statuses.values())
-    return [server_id for server_id, status in statuses.items() if status.get("cluster_version", 1) < supported]
 
 
 @attrs.define(slots=True)

@@ -11,8 +11,8 @@ TOLERANCE_US: Final = 2_000_000
 
 
 def describe_skew(seconds: float) -> str | None:
-    """Say how a clock that is so far ahead is wrong, and what to do; None if it is right."""
+    """Say how a clock that is so far ahead is wrong; None if it is right."""
     if abs(seconds) * MICROSECONDS <= TOLERANCE_US:
         return None
     side = "ahead of" if seconds > 0 else "behind"
-    return f"{abs(seconds):,.0f} s {side} the cluster's date: check the machine's time synchronization"
+    return f"{abs(seconds):,.0f} s {side} the cluster's date"

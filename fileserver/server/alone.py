@@ -19,6 +19,7 @@ from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
+from fileserver.model.problems import with_problems
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.status import versions_of
@@ -183,7 +184,7 @@ class AloneBackend:
         """Return the `status` reply: that of a leader without followers and without a log."""
         store = self.store
         server = {"id": 1, "client": None, "peer": None, "http": None, "voter": True}
-        return {
+        status = {
             "id": 1,
             "cluster": "alone",
             **versions_of(store, SUPPORTED_VERSION),
@@ -206,6 +207,7 @@ class AloneBackend:
             "memory_full": self.memory.refusal is not None,
             "servers": [server | {"match_index": self._changes, "alive": True}],
         }
+        return with_problems(status)
 
 
 async def _sleep(pause_us: int) -> None:

@@ -23,7 +23,8 @@ from typing import Any, Final, TypeVar
 import trio
 
 from fileserver.local_cluster.processes import Process, Processes, spawn
-from fileserver.local_cluster.readiness import awaiting_upgrade, why_no_running_leader
+from fileserver.local_cluster.readiness import why_no_running_leader
+from fileserver.model.problems import awaiting_upgrade
 from tests.support import ports
 from tests.support.line_client import connected
 

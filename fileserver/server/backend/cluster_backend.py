@@ -15,6 +15,7 @@ from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
+from fileserver.model.problems import with_problems
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
 from fileserver.server.backend.date_exchange import DateExchange
@@ -65,10 +66,12 @@ class ClusterBackend:
         runtime: Runtime,
         wall_us: Callable[[], int],
         new_changes: Callable[..., PendingChanges] = PendingChanges,
+        *,
+        certificates: Callable[[], Sequence[Mapping[str, object]]] = list,
     ) -> None:
         """``store`` is what the node's machine changes. ``wall_us`` reads the wall clock, for the dates of files.
 
-        The simulator passes ``new_changes`` to check every batch.
+        The simulator passes ``new_changes`` to check every batch. ``certificates`` describes them for the status.
         """
         self.store: Final = store
         self.blobs: Final = blobs
@@ -77,6 +80,7 @@ class ClusterBackend:
         self.disk: Final = DiskUsage()
         self.comparison: Final = Comparison(store, blobs, node, runtime)
         self._config: Final = config
+        self._certificates: Final = certificates
         self._node: Final = node
         self._runtime: Final = runtime
         self._last_index_at_start: Final = node.raft.log.last_index
@@ -292,4 +296,5 @@ class ClusterBackend:
         """Return the server's status."""
         usage = usage_of(self.answer_times, self._queries.status_times, self.disk, self.memory)
         status = status_of(self._config, self._node, self.store, self.blobs, self.clock_us(), self.memory, usage)
-        return {**status, **self.date.status(), "checkpoint": self.comparison.status()}
+        more = {"checkpoint": self.comparison.status(), "certificates": self._certificates()}
+        return with_problems({**status, **self.date.status(), **more})

@@ -64,7 +64,7 @@ class DateExchange:
                     self._send(server_id, DateReport(own.own_us, own.agreed_us, wants_answer=True))
             why = describe_skew(self._date.skew_us() / MICROSECONDS)
             if why and not was_wrong:
-                say("clock skew", why=f"this server's clock is {why}")
+                say("clock skew", why=f"this server's clock is {why}: check the machine's time synchronization")
             elif was_wrong and not why:
                 say("this server's clock agrees with the cluster's date again")
             was_wrong = bool(why)

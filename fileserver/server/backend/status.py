@@ -50,6 +50,8 @@ def status_of(
         "applied_index": node.replica.applied_index,
         "first_index": raft.log.first_index,
         "last_index": raft.log.last_index,
+        "behind_entries": max(raft.known_commit_index - node.replica.applied_index, 0),
+        "may_have_forgotten": raft.may_have_forgotten,
         "version": store.version,
         "files": store.files,
         "bytes": store.bytes,
@@ -67,6 +69,7 @@ def status_of(
         "content": _content_of(blobs),
         "members_index": node.members_index,
         "servers": servers,
+        "refusals": [{"id": server_id, "why": why} for server_id, why in sorted(node.inbox.refusals.items())],
         "s3_url": _s3_url(config, servers, raft.server_id if config.forward else raft.leader_id),
     }
 

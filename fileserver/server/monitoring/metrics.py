@@ -27,6 +27,7 @@ from fileserver.host.exposition import add_histogram, text_of
 from fileserver.host.probes import why_unhealthy
 from fileserver.host.tls import Encryption
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
+from fileserver.model.problems import SEVERITIES, problems_of
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.service.answer_times import AnswerTimes
@@ -48,6 +49,8 @@ STATUS_HELP: Final = {
     "applied_index": "The last log entry that this server has applied.",
     "first_index": "The oldest log entry that this server keeps.",
     "last_index": "The last log entry that this server has.",
+    "behind_entries": "Log entries that this server knows to be committed, but hasn't applied.",
+    "may_have_forgotten": "1 if this server began without data, and its vote doesn't count yet.",
     "version": "The version of the last change.",
     "files": "The number of files.",
     "bytes": "The size of all files.",
@@ -102,6 +105,7 @@ class Metrics(Collector):
         status: Mapping[str, Any] = self._backend.status()
         yield from status_metrics(status)
         yield from server_metrics(status)
+        yield problem_metric(status)
         yield from self._raft_metrics()
         yield from self._peer_metrics()
         yield from self._client_metrics()
@@ -198,6 +202,16 @@ def status_metrics(status: Mapping[str, Any]) -> Iterator[Metric]:
     for key, value in status.items():
         if isinstance(value, (int, float)):
             yield _gauge(f"quintet_{key}", STATUS_HELP.get(key, f"`{key}` in the status."), value)
+
+
+def problem_metric(status: Mapping[str, Any]) -> Metric:
+    """Return a gauge for each kind of problem, also for those that the server doesn't have."""
+    meaning = "1 if this server has a problem of this kind. /health describes it, and says what to do."
+    metric = GaugeMetricFamily("quintet_problem", meaning, labels=["kind", "severity"])
+    present = {problem.kind for problem in problems_of(status)}
+    for kind, severity in SEVERITIES.items():
+        metric.add_metric([kind, severity], kind in present)
+    return metric
 
 
 def server_metrics(status: Mapping[str, Any]) -> Iterator[Metric]:

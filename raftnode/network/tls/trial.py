@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -33,6 +33,13 @@ class Check(Enum):
     """It is valid now, and so are its authorities."""
 
 
+class Validity(NamedTuple):
+    """When a certificate is valid, in seconds since 1970."""
+
+    begins_at: int
+    expires_at: int
+
+
 @attrs.frozen(slots=True)
 class Trial:
     """What handshakes have shown about a server's certificate files."""
@@ -40,10 +47,15 @@ class Trial:
     contents: TlsContents
     failures: dict[Check, CertificateError]
     """The checks that failed, the most basic one first."""
-    expires_at: int
-    """When the certificate or one of its authorities expires, whichever is first, in seconds since 1970."""
-    authorities_expire_at: int | None
-    """When the first authority in ``ca`` expires, whether or not it has signed this certificate."""
+    chain: list[Validity]
+    """The dates of the certificate and its authorities."""
+    authorities: list[Validity]
+    """The dates of the authorities in ``ca``, whether or not they have signed this certificate."""
+
+    @property
+    def expires_at(self) -> int:
+        """When the certificate or one of its authorities expires, whichever is first."""
+        return min(each.expires_at for each in self.chain)
 
 
 def try_certificate(contents: TlsContents, host: str | None) -> Trial:
@@ -95,8 +107,7 @@ def try_certificate(contents: TlsContents, host: str | None) -> Trial:
 
     known = _authorities(contents.ca)
     chain = _signers({**_authorities(contents.cert), **known}, certificate, server)
-    expires_at = min([_expiry(certificate), *_expiries(chain)])
-    return Trial(contents, failures, expires_at, min(_expiries([*known.values()]), default=None))
+    return Trial(contents, failures, [_validity(certificate), *_validities(chain)], _validities([*known.values()]))
 
 
 def _verifier(pem: str) -> ssl.SSLContext:
@@ -160,10 +171,11 @@ def _signers(
     return found
 
 
-def _expiries(authorities: list[dict[str, Any]]) -> list[int]:
-    """Return when each authority expires. If one has several certificates, the last to expire counts."""
-    return [*{each["subject"]: _expiry(each) for each in sorted(authorities, key=_expiry)}.values()]
+def _validities(authorities: list[dict[str, Any]]) -> list[Validity]:
+    """Return when each authority is valid. If one has several certificates, the last to expire counts."""
+    by_expiry = sorted(authorities, key=lambda each: _validity(each).expires_at)
+    return [*{each["subject"]: _validity(each) for each in by_expiry}.values()]
 
 
-def _expiry(certificate: dict[str, Any]) -> int:
-    return int(ssl.cert_time_to_seconds(certificate["notAfter"]))
+def _validity(certificate: dict[str, Any]) -> Validity:
+    return Validity(*(int(ssl.cert_time_to_seconds(certificate[key])) for key in ("notBefore", "notAfter")))

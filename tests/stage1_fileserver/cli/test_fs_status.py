@@ -113,6 +113,9 @@ BUSY = {
     "version": 98_765,
     "files": 10_000,
     "bytes": 1 << 30,
+    "release": "0.4.0",
+    "disk": {"free_bytes": 20 << 30},
+    "memory": {"free_bytes": None},
 }
 
 
@@ -136,6 +139,9 @@ def test_all_columns_where_there_is_room() -> None:
         "98765",
         "10000",
         "1073741824",
+        "0.4.0",
+        "20G",
+        "-",
     ]
     assert silence == "127.0.0.1:8081   2  Connection refused"
     assert lines(len(header)) == lines(math.inf)
@@ -149,6 +155,14 @@ def test_a_narrow_terminal_has_fewer_columns_but_whole_ones(width: int) -> None:
     assert header.split()[:3] == ["server", "id", "role"]
     assert set(answer.split()) <= set(lines(math.inf)[1].split())
     assert silence == lines(math.inf)[2]
+
+
+def test_problems_follow_the_table_and_those_of_the_cluster_appear_once() -> None:
+    servers = at(8080, 8081)
+    statuses = status(1, servers, read_only=True), status(2, servers, read_only=True, disk_full=True)
+    *_, refusal, full = (line.plain for line in table([*map(Row, servers, statuses)], math.inf))
+    assert refusal.startswith("the cluster refuses changes")
+    assert full.startswith("the disk of server 2 is full")
 
 
 def test_the_width_of_the_terminal_counts(alone: Address) -> None:

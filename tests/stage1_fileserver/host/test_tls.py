@@ -16,6 +16,7 @@ import pytest
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
 from fileserver.host.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
+from fileserver.model.problems import problems_of
 from raftnode.network.tls.certificates import client_context
 from raftnode.network.tls.files import TlsFiles
 
@@ -79,6 +80,26 @@ def test_files_that_cannot_be_used_change_nothing(config: ClusterConfig, caplog:
     why = f"{directory}/server-1.key isn't the key of the certificate in {directory}/server-1.pem"
     (line,) = caplog.records
     assert line.why.startswith(why)
+
+
+def test_the_status_has_a_refusal_until_the_files_are_right_again(config: ClusterConfig) -> None:
+    key = config.directory / "certificates" / "server-1.key"
+    encryption, right = Encryption(config, 1), key.read_bytes()
+
+    def problems() -> list[str]:
+        renew(encryption)
+        return [*map(str, problems_of({"id": 1, "leader": 1, "certificates": encryption.status()}))]
+
+    assert problems() == []
+    shutil.copy(key.with_stem("server-2"), key)
+    (problem,) = problems()
+    assert ": server-1.key isn't the key of the certificate in server-1.pem" in problem
+    key.write_bytes(right)
+    assert problems() == []
+    key.unlink()
+    assert len(problems()) == 1
+    make_certificates(key.parent, config, days=10)
+    assert problems() == [], "a certificate that lives for ten days doesn't count as expiring on its first"
 
 
 def test_an_authority_can_be_removed(config: ClusterConfig) -> None:

@@ -6,7 +6,6 @@ why. Servers are shown by the address that the user has given, if any.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -16,24 +15,38 @@ import attrs
 
 from fileserver import client as library
 from fileserver.cli.terminal import visible
+from fileserver.cli.units import short_size
 from fileserver.client import Client
 from fileserver.client.session import BlockingDriver, NoConnectionError, run
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
-from fileserver.model.skew import describe_skew
+from fileserver.model.problems import CRITICAL, problems_of
 from raftnode.network.tls.files import TlsFiles
 
 if TYPE_CHECKING:
     from rich.text import Text
 
-COLUMNS = ("server", "id", "role", "leader", "term", "commit", "applied", "version", "files", "bytes")
-LEFT_OUT_FIRST = ("commit", "leader", "term", "version", "bytes", "files", "applied")
+COLUMNS = (
+    *("server", "id", "role", "leader", "term", "commit", "applied", "version", "files", "bytes"),
+    *("release", "free_disk", "free_memory"),
+)
+LEFT_OUT_FIRST = (
+    "commit",
+    "leader",
+    "term",
+    "version",
+    "bytes",
+    "files",
+    "applied",
+    "free_memory",
+    "free_disk",
+    "release",
+)
 """Columns to leave out on a narrow terminal, the least informative first."""
 _KEYS = {"commit": "commit_index", "applied": "applied_index"}
 """The keys in the status that differ from the column's name."""
 _TEXT_COLUMNS = frozenset({"server", "role"})
 _GAP = "  "
-_MIB = 1 << 20
 _LOOKUP_SECONDS = 1.0
 _driver = BlockingDriver()
 
@@ -47,6 +60,8 @@ class Row:
     """The status, or why it is unavailable."""
     server_id: int | None = None
     """The id that any server of the cluster gives for this address; None if there is none."""
+    is_named: bool = True
+    """Whether the user has given the address, rather than another server."""
 
     @property
     def answers(self) -> bool:
@@ -57,34 +72,36 @@ class Row:
 # ------------------------------------------------------------------------------------------ asking
 
 
-def ask_all(named: Sequence[Address], *, is_guess: bool, tls: TlsFiles | None = None) -> list[Row]:
+def ask_all(
+    named: Sequence[Address], *, is_guess: bool, tls: TlsFiles | None = None, seconds: float = 1.0
+) -> list[Row]:
     """Ask the named servers and then the others of their cluster; return the rows in the cluster's order.
 
     With ``is_guess`` the addresses are defaults that the user hasn't given. Those that neither answer nor belong to the
     cluster are then left out, unless no server answers at all.
     """
-    rows = _ask(named, tls)
+    rows = _ask(named, tls, seconds)
     configured = {address: server_id for row in rows for server_id, address in _configured_servers(row).items()}
     places = [_configured_address(row, configured) for row in rows]
     others = [address for address in configured if address not in places]
-    placed = [*zip(places, rows, strict=True), *zip(others, _ask(others, tls), strict=True)]
+    placed = [*zip(places, rows, strict=True), *zip(others, _ask(others, tls, seconds), strict=True)]
     if is_guess and any(row.answers for row in rows):
         placed = [(place, row) for place, row in placed if row.answers or place in configured]
     order = {address: number for number, address in enumerate(configured)}
     placed.sort(key=lambda each: order.get(each[0], len(order)))
-    return [attrs.evolve(row, server_id=configured.get(place)) for place, row in placed]
+    return [attrs.evolve(row, server_id=configured.get(place), is_named=place in places) for place, row in placed]
 
 
-def _ask(addresses: Sequence[Address], tls: TlsFiles | None) -> list[Row]:
-    """Ask all servers at the same time, since each that is unreachable takes a second."""
+def _ask(addresses: Sequence[Address], tls: TlsFiles | None, seconds: float) -> list[Row]:
+    """Ask all servers at the same time, since each that is unreachable takes the whole time."""
     with ThreadPoolExecutor(max(len(addresses), 1)) as threads:
-        return [*map(Row, addresses, threads.map(partial(_status_of, tls=tls), addresses))]
+        return [*map(Row, addresses, threads.map(partial(_status_of, tls=tls, seconds=seconds), addresses))]
 
 
-def _status_of(address: Address, tls: TlsFiles | None) -> dict[str, Any] | str:
+def _status_of(address: Address, tls: TlsFiles | None, seconds: float) -> dict[str, Any] | str:
     """Return the server's status, or why it is unavailable."""
     try:
-        with Client([address], timeout_seconds=1.0, tls=tls) as client:
+        with Client([address], timeout_seconds=seconds, tls=tls) as client:
             return client.status()
     except library.UnreachableError as error:
         return error.why
@@ -147,11 +164,14 @@ def table(rows: Iterable[Row], width: float) -> list[Text]:
     texts = [Text(header, "bold")]
     for row, line in zip(rows, lines, strict=True):
         texts.append(Text(line) if row.answers else Text(f"{line}{_GAP}{visible(str(row.status))}", "red"))
-    return (
-        texts
-        + [*map(Text, _kept_space(rows))]
-        + [Text(visible(note), "yellow") for row in rows for note in _notes(row)]
+    problems = dict.fromkeys(
+        each for row in rows if not isinstance(row.status, str) for each in problems_of(row.status)
     )
+    return [
+        *texts,
+        *map(Text, _kept_space(rows)),
+        *(Text(visible(str(each)), "red" if each.severity == CRITICAL else "yellow") for each in problems),
+    ]
 
 
 def _kept_space(rows: Sequence[Row]) -> Iterator[str]:
@@ -162,24 +182,15 @@ def _kept_space(rows: Sequence[Row]) -> Iterator[str]:
         yield f"kept versions: {versions}, with {space['kept_bytes']} bytes"
 
 
-def _notes(row: Row) -> Iterator[str]:
-    """Yield what a server lacks of the large content, and whether its clock is wrong."""
-    if isinstance(row.status, str):
-        return
-    server, content = row.status.get("id"), row.status.get("content", {})
-    if skew := describe_skew(row.status.get("clock_skew_seconds", 0)):
-        yield f"the clock of server {server} is {skew}"
-    if missing_bytes := content.get("missing_bytes"):
-        yield f"server {server} is catching up: it has {math.ceil(missing_bytes / _MIB)} MiB of content left to fetch"
-    if damaged := content.get("damaged_files"):
-        yield f"server {server} has damaged content that no other server has replaced yet (files: {damaged})"
-
-
 def _cells(row: Row) -> dict[str, str]:
     """Return the texts of a row by column; only the first two if the server doesn't answer."""
     if isinstance(row.status, str):
         return {"server": str(row.address), "id": _shown(row.server_id)}
-    return {name: _shown(row.status.get(_KEYS.get(name, name))) for name in COLUMNS} | {"server": str(row.address)}
+    cells = {name: _shown(row.status.get(_KEYS.get(name, name))) for name in COLUMNS}
+    for resource in ("disk", "memory"):
+        if (free_bytes := row.status.get(resource, {}).get("free_bytes")) is not None:
+            cells[f"free_{resource}"] = short_size(max(free_bytes, 0))
+    return cells | {"server": str(row.address)}
 
 
 def _shown(value: object) -> str:

@@ -512,7 +512,7 @@ _PATHS: Final[Json] = {
     "/delete": {"get": _operation("Delete a file", {"200": _ok("Done.", _PLAIN)}, "404", "504", parameters=("key",))},
     "/livez": _probe("Whether the server works", _PLAIN),
     "/readyz": _probe("Whether the server can serve clients", _PLAIN),
-    "/health": _probe("The same as /readyz", _PLAIN),
+    "/health": _probe("The same as /readyz, and a line for each of the server's problems", _PLAIN),
     "/status": _probe("The state of the server and its cluster", _json({"type": "object"})),
     "/cluster": {
         "get": {

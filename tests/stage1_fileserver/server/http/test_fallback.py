@@ -41,7 +41,7 @@ def no_leader() -> dict[str, Any]:
 def test_a_server_is_ready_while_a_leader_is_known(path: bytes) -> None:
     assert respond(b"GET", path, lambda: STATUS, no_metrics).status == 200
     response = respond(b"GET", path, no_leader, no_metrics)
-    assert (response.status, response.body) == (503, b"no leader is known\n")
+    assert (response.status, response.body.splitlines()[0]) == (503, b"no leader is known")
 
 
 def test_a_server_without_a_leader_is_alive() -> None:
@@ -62,8 +62,17 @@ def test_anything_but_probes_has_to_wait_for_the_gateway(method: bytes, target: 
     assert int(response.headers["Retry-After"]) > 0
 
 
-def test_health_says_what_has_failed() -> None:
-    response = respond(b"GET", b"/health", lambda: STATUS | {"failure": "a flush failed"}, no_metrics)
+def test_only_health_lists_the_problems_and_a_warning_keeps_the_server_ready() -> None:
+    health, ready = (
+        respond(b"GET", path, lambda: STATUS | {"clock_skew_seconds": 60}, no_metrics)
+        for path in (b"/health", b"/readyz")
+    )
+    assert (health.status, ready.status, ready.body) == (200, 200, b"ok\n")
+    assert health.body.startswith(b"ok\nwarning: the clock of server ")
+
+
+def test_a_probe_says_what_has_failed() -> None:
+    response = respond(b"GET", b"/readyz", lambda: STATUS | {"failure": "a flush failed"}, no_metrics)
     assert (response.status, response.body) == (503, b"a flush failed\n")
 
 

@@ -1,0 +1,189 @@
+"""What is wrong with a server, and what to do about it.
+
+A server puts this list into its status. ``bin/fs status`` and ``health``, ``/health``, the metrics, the alerts and the
+page all show it from there. Each problem follows from the rest of the status, so it ends with its cause, and
+``bin/fs`` can work out the list for a server of release 0.4.0, which sends none.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from fileserver.model.errors import Reason
+from fileserver.model.skew import describe_skew
+
+Status: TypeAlias = Mapping[str, Any]
+
+CRITICAL: Final = "critical"
+"""The server doesn't serve, hasn't caught up, or doesn't accept all changes."""
+WARNING: Final = "warning"
+"""The server works, but somebody has to act."""
+SEVERITIES: Final = {
+    "no_leader": CRITICAL,
+    "restoring": CRITICAL,
+    "behind": CRITICAL,
+    "read_only": CRITICAL,
+    "disk_full": CRITICAL,
+    "memory_full": CRITICAL,
+    "content_damaged": WARNING,
+    "peer_refused": WARNING,
+    "certificate_refused": WARNING,
+    "certificate_expiring": WARNING,
+    "clock_skew": WARNING,
+    "upgrade_unfinished": WARNING,
+}
+"""All kinds of problems. Alerts and programs depend on these names."""
+BEHIND_ENTRIES_MAX: Final = 1000
+"""A busy follower is always a few entries behind."""
+_DAY_SECONDS: Final = 86_400
+_EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
+_EXPIRING_SHARE: Final = 1 / 4
+_MIB: Final = 1 << 20
+_MAKE_ROOM: Final = "Delete files or purge kept versions, or enlarge the disk."
+_CATCH_UP: Final = "Wait. If it doesn't catch up, compare its disk, processor and network with those of the others."
+
+
+class ServerProblem(NamedTuple):
+    """An entry of ``problems`` in the status."""
+
+    kind: str
+    severity: str
+    message: str
+    """What is wrong. It names the server, unless the problem is the whole cluster's."""
+    advice: str
+
+    def __str__(self) -> str:
+        return f"{self.message}. {self.advice}"
+
+
+def with_problems(status: Status) -> Status:
+    """Return the status with the problems that follow from it."""
+    return {**status, "problems": [problem._asdict() for problem in _find(status)]}
+
+
+def problems_of(status: Status) -> list[ServerProblem]:
+    """Return the problems that a server reports, also kinds that only a later release knows."""
+    if "problems" not in status:
+        return _find(status)
+    return [ServerProblem(*(each[key] for key in ServerProblem._fields)) for each in status["problems"]]
+
+
+def seconds_until_expiring(seconds_left: float, lifetime_seconds: float) -> float:
+    """Return when a certificate begins to count as expiring.
+
+    The share of its life keeps a short-lived certificate from being a problem before its renewal is overdue.
+    """
+    return seconds_left - min(_EXPIRING_SECONDS, _EXPIRING_SHARE * lifetime_seconds)
+
+
+def awaiting_upgrade(statuses: Mapping[int, Status]) -> list[int]:
+    """Return the servers that don't use the highest cluster version yet that all of these support."""
+    supported = min(status.get("supported_version", 1) for status in statuses.values())
+    return [server_id for server_id, status in statuses.items() if status.get("cluster_version", 1) < supported]
+
+
+def named(server_ids: Iterable[int]) -> str:
+    """Return "server 1" or "servers 1, 4"."""
+    ids = sorted(server_ids)
+    return f"server{'s' if len(ids) > 1 else ''} {', '.join(map(str, ids))}"
+
+
+def _find(status: Status) -> list[ServerProblem]:
+    server = f"server {status.get('id')}"
+    finders = (_serving, _room, _content, _peers, _certificates, _clock, _upgrade)
+    return [
+        ServerProblem(kind, SEVERITIES[kind], message, advice)
+        for finder in finders
+        for kind, message, advice in finder(status, server)
+    ]
+
+
+_Found: TypeAlias = Iterator[tuple[str, str, str]]
+"""The kind, the message and the advice."""
+
+
+def _serving(status: Status, server: str) -> _Found:
+    failure = status.get("failure")
+    if status.get("leader") is None:
+        advice = "Start the servers that are down, and check that the servers can reach each other."
+        yield "no_leader", f"{server} can't serve: {failure or Reason.NO_LEADER.value}", advice
+    elif failure and Reason.IMPORTING.value in failure:
+        yield "restoring", "a backup is being restored", "Wait. If the restore was interrupted, repeat it."
+    elif missing_bytes := status.get("content", {}).get("missing_bytes"):
+        left = f"{math.ceil(missing_bytes / _MIB)} MiB of content left to fetch"
+        yield "behind", f"{server} is catching up: it has {left}", _CATCH_UP
+    elif failure:
+        yield "behind", f"{server} can't serve: {failure}", _MAKE_ROOM if status.get("disk_full") else _CATCH_UP
+    elif (entries := status.get("behind_entries", 0)) > BEHIND_ENTRIES_MAX:
+        yield "behind", f"{server} is {entries:,} log entries behind", _CATCH_UP
+    elif status.get("may_have_forgotten"):
+        yield "behind", f"{server} began without data, so its vote doesn't count yet", "Start all other servers."
+
+
+def _room(status: Status, server: str) -> _Found:
+    if status.get("read_only"):
+        advice = "Reads and deletes still work. Make room on the full disks, and changes resume by themselves."
+        yield "read_only", "the cluster refuses changes, because disks are full", advice
+    if status.get("disk_full"):
+        yield "disk_full", f"the disk of {server} is full", _MAKE_ROOM
+    if status.get("memory_full"):
+        message = f"the memory of {server} is nearly full, so the cluster refuses changes"
+        yield "memory_full", message, "Delete small files or purge kept versions, or give the server more memory."
+
+
+def _content(status: Status, server: str) -> _Found:
+    if damaged := status.get("content", {}).get("damaged_files"):
+        message = f"{server} has damaged content that no other server has replaced yet (files: {damaged})"
+        yield "content_damaged", message, "Start the servers that are down. `bin/fs backup` names files that are lost."
+
+
+def _peers(status: Status, server: str) -> _Found:
+    for refusal in status.get("refusals", ()):
+        message = f"{server} can't connect to server {refusal['id']}: {refusal['why']}"
+        yield "peer_refused", message, "Compare the certificates, releases and configurations of the two servers."
+
+
+def _certificates(status: Status, server: str) -> _Found:
+    for each in status.get("certificates", ()):
+        ports = f"({', '.join(each['ports'])})"
+        if each["refused"]:
+            message = f"{server} refuses its changed certificate files {ports}: {each['refused']}"
+            advice = "Correct the files before the next restart. Until then, the server uses the old ones."
+            yield "certificate_refused", message, advice
+        left, lifetime = each["seconds_left"], each["lifetime_seconds"]
+        certificate = f"a certificate of {server} or of its authority {ports}"
+        if left > lifetime:
+            message = f"{certificate} is only valid in {_duration(left - lifetime)}"
+            yield "certificate_refused", message, "Check the clocks of this machine and of the one that has issued it."
+        elif seconds_until_expiring(left, lifetime) < 0:
+            when = f"expires in {_duration(left)}" if left > 0 else f"expired {_duration(-left)} ago"
+            advice = "Replace it. If it should have been renewed automatically, see server.log."
+            yield "certificate_expiring", f"{certificate} {when}", advice
+
+
+def _clock(status: Status, server: str) -> _Found:
+    if skew := describe_skew(status.get("clock_skew_seconds", 0)):
+        yield "clock_skew", f"the clock of {server} is {skew}", "Check the machine's time synchronization."
+
+
+def _upgrade(status: Status, _server: str) -> _Found:
+    """Blame the same servers in each status, so that ``bin/fs`` can say it once."""
+    supported = {each["id"]: each.get("supported_version") for each in status.get("servers", ())}
+    newest = max(filter(None, supported.values()), default=0)
+    if newest <= status.get("cluster_version", newest):
+        return
+    if old := [server_id for server_id, version in supported.items() if version and version < newest]:
+        message = f"the upgrade is unfinished: an older release runs on {named(old)}"
+        yield "upgrade_unfinished", message, "Install the new release there, and restart one server at a time."
+    elif silent := [server_id for server_id, version in supported.items() if not version]:
+        message = f"the upgrade is unfinished: it waits for {named(silent)}"
+        yield "upgrade_unfinished", message, "Start every member with the new release, or remove those that are gone."
+
+
+def _duration(seconds: float) -> str:
+    for unit, unit_seconds in (("days", _DAY_SECONDS), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * unit_seconds:
+            return f"{seconds // unit_seconds:.0f} {unit}"
+    return f"{seconds:.0f} s"

@@ -1,0 +1,95 @@
+"""The problems that follow from a status."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from fileserver.model.errors import IMPORTING, NotApplied, Reason
+from fileserver.model.problems import SEVERITIES, awaiting_upgrade, problems_of, with_problems
+
+DAY = 86_400
+HEALTHY = {"id": 2, "leader": 1, "cluster_version": 4, "servers": [{"id": 2, "supported_version": 4}]}
+
+
+def certificate(left: int, lifetime: int, refused: str | None = None) -> dict[str, Any]:
+    described = {"ports": ["peer", "http"], "seconds_left": left, "lifetime_seconds": lifetime, "refused": refused}
+    return {"certificates": [described]}
+
+
+def versions(*supported: int | None) -> dict[str, Any]:
+    servers = [{"id": number, "supported_version": each} for number, each in enumerate(supported, 1)]
+    return {"cluster_version": 3, "servers": servers}
+
+
+CASES = [
+    ({"leader": None}, "no_leader", "server 2 can't serve: no leader is known"),
+    ({"leader": None, "failure": "no leader is known: why"}, "no_leader", "known: why"),
+    ({"failure": IMPORTING.message}, "restoring", "repeat it"),
+    ({"failure": NotApplied(Reason.CATCHING_UP).message}, "behind", "Wait."),
+    ({"failure": "fetching", "content": {"missing_bytes": 1}}, "behind", "it has 1 MiB of content left"),
+    ({"behind_entries": 1001}, "behind", "1,001 log entries"),
+    ({"may_have_forgotten": True}, "behind", "its vote doesn't count"),
+    ({"read_only": True}, "read_only", "refuses changes"),
+    ({"disk_full": True}, "disk_full", "the disk of server 2 is full"),
+    ({"memory_full": True}, "memory_full", "refuses changes"),
+    ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
+    ({"refusals": [{"id": 3, "why": "bad certificate"}]}, "peer_refused", "to server 3: bad certificate"),
+    (certificate(300 * DAY, 365 * DAY, "wrong key"), "certificate_refused", "(peer, http): wrong key"),
+    (certificate(DAY + 3 * 3600, DAY), "certificate_refused", "only valid in 3 hours"),
+    (certificate(29 * DAY, 365 * DAY), "certificate_expiring", "expires in 29 days"),
+    (certificate(2, 12), "certificate_expiring", "expires in 2 s"),
+    (certificate(-300, DAY), "certificate_expiring", "expired 5 minutes ago"),
+    ({"clock_skew_seconds": -3600}, "clock_skew", "3,600 s behind"),
+    (versions(3, 4, 3), "upgrade_unfinished", "an older release runs on servers 1, 3"),
+    (versions(4, 4, None), "upgrade_unfinished", "it waits for server 3"),
+]
+
+
+@pytest.mark.parametrize(("facts", "kind", "text"), CASES)
+def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], kind: str, text: str) -> None:
+    (problem,) = problems_of(with_problems(HEALTHY | facts))
+    assert (problem.kind, problem.severity) == (kind, SEVERITIES[kind])
+    assert text in str(problem)
+    assert problem.advice.endswith(".")
+    assert problems_of(HEALTHY | facts) == [problem], "the previous release sends no list"
+
+
+def test_every_kind_has_a_case() -> None:
+    assert {kind for _, kind, _ in CASES} == SEVERITIES.keys()
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        {},
+        {"behind_entries": 1000},
+        {"clock_skew_seconds": 1.9},
+        certificate(31 * DAY, 3650 * DAY),
+        certificate(10 * DAY, 30 * DAY),
+        certificate(4, 12),
+        versions(3, 3, None),
+        versions(4, 4, 4),
+    ],
+)
+def test_what_is_normal_is_no_problem(facts: dict[str, Any]) -> None:
+    assert with_problems(HEALTHY | facts)["problems"] == []
+
+
+def test_one_problem_does_not_hide_another() -> None:
+    status = HEALTHY | {"failure": "left behind", "disk_full": True, "clock_skew_seconds": 60}
+    behind, full, skew = problems_of(status)
+    assert (behind.kind, full.kind, skew.kind) == ("behind", "disk_full", "clock_skew")
+    assert behind.advice == full.advice, "waiting wouldn't help"
+
+
+def test_a_server_awaits_the_upgrade_only_once_all_support_it() -> None:
+    new, old = {"supported_version": 4, "cluster_version": 3}, {"supported_version": 3, "cluster_version": 3}
+    assert awaiting_upgrade({1: new, 2: old}) == []
+    assert awaiting_upgrade({1: new, 2: new | {"cluster_version": 4}}) == [1]
+
+
+def test_a_later_release_may_know_more() -> None:
+    later = {"kind": "on_fire", "severity": "critical", "message": "it burns", "advice": "Run.", "since": 1}
+    assert [*map(str, problems_of(HEALTHY | {"problems": [later]}))] == ["it burns. Run."]
