@@ -2,7 +2,10 @@
 # below, and run `kubectl apply -f deploy/kubernetes/quintet.yml`. In the cluster, clients use quintet-client:8080,
 # and S3 clients http://quintet-client:8380.
 #
-# Once all pods are ready, set "new_cluster": false below and apply the file again. Otherwise pods that lose their volumes can
+# Check the cluster after this and after each rollout:
+#   kubectl exec quintet-1 -- quintet-fs health --wait 5m
+#
+# Once it is healthy, set "new_cluster": false below and apply the file again. Otherwise pods that lose their volumes can
 # found a second, empty cluster.
 #
 # Add a server before you scale up, and remove the last one before you scale down:
@@ -87,6 +90,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      terminationGracePeriodSeconds: 160 # for preStop, and 30 s for the server
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -128,9 +132,9 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
-          lifecycle: # Go on serving until quintet-client sends nobody here any more.
+          lifecycle: # Go on serving until the others can do without this server, and quintet-client sends nobody here.
             preStop:
-              exec: {command: [sleep, "3"]}
+              exec: {command: [sh, -c, 'quintet-fs health --without "$SERVER_ID" --wait 2m; sleep 3']}
           resources: # See "Sizing" in docs/operations.md.
             requests: {cpu: 500m, memory: 2Gi}
             limits: {memory: 2Gi}

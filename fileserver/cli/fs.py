@@ -52,13 +52,14 @@ SECTIONS: Final = {
     "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
     "Users and security": ("users", "quota", "certificates"),
-    "The cluster": ("status", "members", "leader", "verify", "stop"),
+    "The cluster": ("status", "health", "members", "leader", "verify", "stop"),
     "The shell": ("completion",),
 }
 """How the help groups the commands."""
 MODULES: Final = {
     "admin.backup": ("backup", "copy", "restore"),
     "admin.certificates": ("certificates",),
+    "admin.health": ("health",),
     "admin.keeping": ("keep", "purge"),
     "admin.leader": ("leader",),
     "admin.members": ("members",),
@@ -319,7 +320,7 @@ def touch(context: click.Context, name: str, seconds: int) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print the whole status of one server as JSON.")
 @click.pass_context
 def status(context: click.Context, as_json: bool) -> None:
-    """Show the status of each server of the cluster.
+    """Show the status and the problems of each server.
 
     It is enough to name one server, which knows the addresses of the others. A narrow terminal shows fewer columns.
 

@@ -164,6 +164,11 @@ def test_servers_run_as_deployed(deployed: Callable[[], Deployment], tmp_path: P
             assert reader.read("greeting").version == version
         healthy = [part.replace("127.0.0.1", first.host) for part in deployment.servers[0].healthy]
         awaited(partial(succeeds, [sys.executable, *healthy[1:]]), processes[0])
+        if deployed is kubernetes:
+            (container,) = objects()["StatefulSet", "quintet"]["spec"]["template"]["spec"]["containers"]
+            check, _ = container["lifecycle"]["preStop"]["exec"]["command"][-1].split(";")
+            command = local_command(shlex.split(check), {"$SERVER_ID": "1"})
+            subprocess.run(command, env=program_environment() | {"QUINTET_DIR": str(tmp_path)}, check=True)
 
         for process in processes:
             process.terminate()

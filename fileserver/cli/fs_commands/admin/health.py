@@ -1,0 +1,97 @@
+"""``bin/fs health``: say whether all is well, and whether it is safe to stop a server."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Collection, Sequence
+from typing import Final
+
+import click
+from click.core import ParameterSource
+
+from fileserver.cli.common import fail
+from fileserver.cli.fs_commands.admin.status_table import Row, ask_all
+from fileserver.cli.fs_commands.admin.verdict import Verdict, commit_index_of, judge
+from fileserver.cli.fs_commands.connection import tls_for
+from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.json_output import print_json
+from fileserver.cli.terminal import visible
+from fileserver.cli.units import Duration
+from fileserver.client import NotAppliedError
+from fileserver.config import Address
+from fileserver.local_cluster.registry import default_servers
+from fileserver.model.problems import named
+
+POLL_SECONDS: Final = 0.25
+ANSWER_SECONDS: Final = 2.0
+
+
+@click.command()
+@click.option(
+    "--wait",
+    type=Duration(min=0),
+    default=0,
+    metavar="TIME",
+    help="Keep asking until the answer is yes, for at most this time: seconds, or such as 5m.",
+)
+@click.option(
+    "--without",
+    type=click.IntRange(1),
+    multiple=True,
+    metavar="ID",
+    help="Ask instead whether the cluster would keep serving without this server. Repeat it for several.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print the answer as JSON: ok, obstacles and warnings.")
+@click.pass_context
+def health(context: click.Context, wait: float, without: tuple[int, ...], as_json: bool) -> None:
+    """Check that all servers work, and say what to do if not.
+
+    The exit status is 0 if all members are running, have caught up and accept changes, and 4 otherwise. Warnings, such
+    as a wrong clock or an unfinished upgrade, are printed but don't change it.
+
+    Before you stop a server, ask with --without. After you have started it, ask with --wait.
+    """
+    verdict = _await_verdict(context, time.monotonic() + wait, frozenset(without))
+    if as_json:
+        print_json(ok=not verdict.obstacles, obstacles=verdict.obstacles, warnings=verdict.warnings)
+    else:
+        print(_headline(verdict, frozenset(without)))
+        for label, lines in (("problem", verdict.obstacles), ("warning", verdict.warnings)):
+            for line in lines:
+                print(f"{label}: {visible(line)}")
+    if verdict.obstacles:
+        sys.exit(EXIT_STATUS[NotAppliedError])
+
+
+def _await_verdict(context: click.Context, deadline: float, without: Collection[int]) -> Verdict:
+    is_guess = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
+    servers: Sequence[Address] = context.obj["servers"]
+
+    def ask(addresses: Sequence[Address]) -> list[Row]:
+        return ask_all(addresses, is_guess=is_guess, tls=tls_for(context, addresses), seconds=ANSWER_SECONDS)
+
+    while True:
+        rows = ask(servers)
+        commit_index = commit_index_of(rows)
+        verdict = judge(rows, commit_index, without)
+        if any(row.answers for row in rows):
+            # Remember all members, since the named server may be the next to stop.
+            servers = [row.address for row in sorted(rows, key=lambda row: not row.is_named)]
+            if verdict.obstacles:  # Clients keep writing, so a server is only behind if it lacks what is older.
+                verdict = judge(ask(servers), commit_index, without)
+        elif is_guess:  # A server that is starting on this machine may not have registered yet.
+            servers = tuple(dict.fromkeys((*default_servers(), *context.obj["servers"])))
+        if verdict.members and (unknown := set(without).difference(verdict.members)):
+            fail(f"--without: the cluster has no {named(unknown)}, only {named(verdict.members)}")
+        if not verdict.obstacles or time.monotonic() >= deadline:
+            return verdict
+        time.sleep(POLL_SECONDS)
+
+
+def _headline(verdict: Verdict, without: Collection[int]) -> str:
+    if without:
+        return f"the cluster {'needs' if verdict.obstacles else 'would keep serving without'} {named(without)}"
+    if verdict.obstacles:
+        return "the cluster isn't healthy"
+    return f"the cluster is healthy, with {named(verdict.members)}"

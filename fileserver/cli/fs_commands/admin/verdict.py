@@ -1,0 +1,115 @@
+"""Judge a cluster by the statuses of its servers: whether it is healthy, or can do without some of them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+import attrs
+
+from fileserver.cli.fs_commands.admin.status_table import Row
+from fileserver.model.problems import CRITICAL, Status, named, problems_of
+
+_STOP_ALL_CHANGES = frozenset({"read_only", "memory_full", "restoring"})
+"""The kinds of problems that a majority of healthy servers doesn't make up for."""
+
+
+@attrs.frozen
+class Verdict:
+    """The answer of ``bin/fs health``."""
+
+    obstacles: Sequence[str]
+    """Why the answer is no; empty if it is yes."""
+    warnings: Sequence[str] = ()
+    """What is wrong besides."""
+    members: Collection[int] = ()
+
+
+def commit_index_of(rows: Sequence[Row]) -> int:
+    """Return how far the log is known to be committed."""
+    return max((status["commit_index"] for status in _of_one_cluster(rows)), default=0)
+
+
+def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ()) -> Verdict:
+    """Judge the cluster. A server has caught up if it has applied ``commit_index``."""
+    statuses = {status["id"]: status for status in _of_one_cluster(rows)}
+    if not statuses:
+        return Verdict([f"{row.address} doesn't answer: {row.status}" for row in rows])
+    newest = max(statuses.values(), key=lambda it: (it["leader"] == it["id"], it["term"], it["applied_index"]))
+    members = {each["id"]: each for each in newest["servers"]}
+    statuses = {server_id: statuses[server_id] for server_id in members if server_id in statuses}
+    unfit = {
+        server_id: [*_why_unfit(member, statuses[server_id], newest, commit_index)]
+        if server_id in statuses
+        else [_why_silent(member, rows)]
+        for server_id, member in members.items()
+    }
+    reasons = [why for each in unfit.values() for why in each]
+    if without:
+        obstacles = [*_why_needed(without, members, statuses, unfit)]
+    else:
+        obstacles = [*reasons, *_changing_members(members)]
+    problems = [str(problem) for status in statuses.values() for problem in problems_of(status)]
+    warnings = [each for each in dict.fromkeys([*reasons, *problems]) if each not in obstacles]
+    return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys())
+
+
+def _of_one_cluster(rows: Sequence[Row]) -> list[Status]:
+    """Return the statuses of the cluster that was asked for. Another one may have taken over a member's address."""
+    answers = [row.status for row in sorted(rows, key=lambda row: not row.is_named) if not isinstance(row.status, str)]
+    cluster_id = next((each["cluster_id"] for each in answers if each.get("cluster_id")), None)
+    return [
+        each
+        for each in answers
+        if each["cluster"] == answers[0]["cluster"] and each.get("cluster_id") in (None, cluster_id)
+    ]
+
+
+def _why_silent(member: Status, rows: Sequence[Row]) -> str:
+    server = f"server {member['id']} at {member['client']}"
+    row = next((row for row in rows if row.server_id == member["id"]), None)
+    if row is not None and row.answers:
+        return f"{server} isn't running: another server answers there. Check the configuration on that machine."
+    return f"{server} doesn't answer{f': {row.status}' if row else ''}. Start it, or see its server.log."
+
+
+def _why_unfit(member: Status, status: Status, newest: Status, commit_index: int) -> Iterator[str]:
+    """Yield why a server that answers can't be relied on."""
+    server = f"server {member['id']}"
+    if critical := [str(problem) for problem in problems_of(status) if problem.severity == CRITICAL]:
+        yield from critical
+    elif newest["leader"] != newest["id"]:
+        yield f"{server} follows server {status['leader']}, which doesn't answer as the leader. Wait for an election."
+    elif (status["leader"], status["term"]) != (newest["id"], newest["term"]) or not member["alive"]:
+        yield f"{server} has no contact with the leader, server {newest['id']}. Check the network between them."
+    elif (entries := commit_index - status["applied_index"]) > 0:
+        yield f"{server} hasn't caught up (log entries left: {entries:,}). Wait, or check its disk and processor."
+
+
+def _changing_members(members: dict[int, Any]) -> Iterator[str]:
+    for server_id, member in members.items():
+        if member.get("wanted", member["voter"]) != member["voter"]:
+            change = "still has its vote" if member["voter"] else "has no vote yet"
+            yield f"server {server_id} {change}. Wait for the change of members, which `bin/fs members` shows."
+
+
+def _why_needed(
+    without: Collection[int], members: dict[int, Any], statuses: dict[int, Status], unfit: dict[int, list[str]]
+) -> Iterator[str]:
+    """Yield why the cluster wouldn't serve reads and changes without these servers."""
+    voters = {server_id for server_id, member in members.items() if member["voter"]}
+    others = sorted(voters.difference(without))
+    fit, majority = [server_id for server_id in others if not unfit[server_id]], len(voters) // 2 + 1
+    if len(fit) < majority:
+        left = f"{len(fit)} of {len(voters)} voters would be left, and a majority is {majority}"
+        yield f"without {named(without)}, {left}."
+        yield from (why for server_id in others for why in unfit[server_id])
+    wanted = {server_id for server_id, member in members.items() if member.get("wanted", member["voter"])}
+    if wanted < voters:  # The old and the new voters each need a majority, and a status doesn't tell them apart.
+        yield from _changing_members(members)
+    problems = {server_id: problems_of(status) for server_id, status in statuses.items()}
+    for server_id in sorted(problems.keys() - without):
+        yield from (str(problem) for problem in problems[server_id] if problem.kind in _STOP_ALL_CHANGES)
+    intact = {server_id for server_id, found in problems.items() if all(it.kind != "content_damaged" for it in found)}
+    if intact and intact <= set(without) and problems.keys() - without:
+        yield f"all servers except {named(intact)} have damaged content. Wait until they have repaired it."

@@ -1,0 +1,112 @@
+"""``bin/fs health`` for states of a cluster that are hard to hold still, and that health checks often get wrong."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from typing import Any
+
+import pytest
+
+from fileserver.cli.fs_commands.admin.status_table import Row
+from fileserver.cli.fs_commands.admin.verdict import Verdict, judge
+from fileserver.config import Address
+from tests.support.programs import invoke
+
+DOWN = "Connection refused"
+LEARNER = {"voter": False, "wanted": False}
+DAMAGED = {"content": {"damaged_files": 1}}
+
+
+def verdict(
+    *differences: dict[str, Any] | str, without: Collection[int] = (), members: dict[int, Any] | None = None
+) -> Verdict:
+    """Judge servers that differ in these ways from healthy ones. Server 1 leads."""
+    ids = range(1, len(differences) + 1)
+    member = {"voter": True, "wanted": True, "alive": True}
+    servers = [member | {"id": each, "client": f"host:{each}"} | (members or {}).get(each, {}) for each in ids]
+    usual = {"cluster": "c", "cluster_id": "1", "leader": 1, "term": 5, "applied_index": 90, "servers": servers}
+    statuses = [it if isinstance(it, str) else usual | {"id": each} | it for each, it in enumerate(differences, 1)]
+    return judge([Row(Address("host", each), statuses[each - 1], each) for each in ids], 90, without)
+
+
+@pytest.mark.parametrize(
+    ("third", "why"),
+    [
+        (DOWN, "server 3 at host:3 doesn't answer: Connection refused"),
+        ({"applied_index": 89}, "server 3 hasn't caught up"),
+        ({"may_have_forgotten": True}, "its vote doesn't count"),
+        ({"leader": None}, "no leader is known"),
+        ({"leader": 3, "term": 4}, "server 3 has no contact with the leader"),
+        ({"disk_full": True}, "the disk of server 3 is full"),
+        ({"cluster_id": "2", "leader": 3, "term": 9}, "another server answers there"),
+        ({"id": 2}, "another server answers there"),
+    ],
+)
+def test_a_server_that_cannot_be_relied_on_is_the_only_one_that_may_stop(third: dict[str, Any] | str, why: str) -> None:
+    (obstacle,) = verdict({}, {}, third).obstacles
+    assert why in obstacle
+    assert verdict({}, {}, third, without=[3]).obstacles == []
+    assert verdict({}, {}, third, without=[2]).obstacles == [
+        "without server 2, 1 of 3 voters would be left, and a majority is 2.",
+        obstacle,
+    ]
+    assert verdict({}, {}, third, {}, {}, without=[2]).obstacles == []
+
+
+def test_a_server_that_only_the_leader_cannot_reach() -> None:
+    assert "no contact with the leader" in verdict({}, {}, {}, members={3: {"alive": False}}).obstacles[0]
+
+
+def test_followers_may_not_have_noticed_that_the_leader_has_died() -> None:
+    assert "which doesn't answer as the leader" in verdict(DOWN, {}, {}, without=[1]).obstacles[1]
+
+
+def test_serving_reads_is_not_enough() -> None:
+    full = {"read_only": True}
+    for without in ([], [3]):
+        (obstacle,) = (each for each in verdict(full, full, full, without=without).obstacles if "refuses" in each)
+        assert "disks are full" in obstacle
+
+
+def test_one_server_without_memory_stops_all_changes() -> None:
+    servers = {}, {}, {}, {}, {"memory_full": True}
+    assert "the memory of server 5" in verdict(*servers, without=[2]).obstacles[0]
+    assert verdict(*servers, without=[5]).obstacles == []
+
+
+@pytest.mark.parametrize(("size", "spare"), [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2)])
+def test_a_majority_must_be_left(size: int, spare: int) -> None:
+    assert verdict(*[{}] * size, without=range(1, spare + 1)).obstacles == []
+    assert verdict(*[{}] * size, without=range(1, spare + 2)).obstacles
+
+
+def test_a_server_without_a_vote_is_no_substitute() -> None:
+    assert verdict({}, {}, {}, members={3: LEARNER}).obstacles == []
+    assert verdict({}, {}, {}, members={3: LEARNER}, without=[2]).obstacles
+    assert verdict({}, {}, DOWN, members={3: LEARNER}).obstacles
+
+
+def test_a_change_of_members_must_be_complete() -> None:
+    assert "no vote yet" in verdict({}, {}, {}, members={3: {"voter": False}}).obstacles[0]
+    assert "still has its vote" in verdict({}, {}, {}, {}, members={4: {"wanted": False}}, without=[2]).obstacles[0]
+
+
+def test_warnings_do_not_stop_a_rolling_restart() -> None:
+    found = verdict({}, {"clock_skew_seconds": 3600}, DAMAGED)
+    assert (found.obstacles, len(found.warnings)) == ([], 2)
+
+
+def test_the_last_intact_copy_is_needed() -> None:
+    assert "all servers except server 1" in verdict({}, DAMAGED, DAMAGED, without=[1]).obstacles[0]
+    assert verdict(DAMAGED, DAMAGED, DAMAGED, without=[1]).obstacles == [], "nothing more can be lost"
+
+
+def test_a_standalone_server(alone: Address) -> None:
+    health = "fs", "--servers", str(alone), "health"
+    done = invoke(*health, "--json", "--wait", "1m")
+    assert (done.returncode, json.loads(done.stdout)) == (0, {"ok": True, "obstacles": [], "warnings": []})
+    assert invoke(*health, "--without", "1").returncode == 4
+    done = invoke(*health, "--without", "7", "--wait", "1m")
+    assert done.returncode == 2
+    assert b"the cluster has no server 7, only server 1" in done.stderr
