@@ -19,7 +19,6 @@ from fileserver.backup.dumps import Dump, dump_in, items_in
 from fileserver.backup.manifest import MANIFEST, Manifest, Record
 from fileserver.model.answers import FilePage
 from fileserver.model.contents import PIECE_BYTES, bytes_of
-from fileserver.model.files import Name
 from fileserver.protocol.reply_parser import Item, Streamed
 
 _BUFFER_BYTES: Final = 1024 * 1024
@@ -37,8 +36,8 @@ class Source(ABC):
     """An open backup. Only the latest of its dumps can be read, and reading raises BadBackup or ProtocolError."""
 
     @abstractmethod
-    def dump(self, prefix: Name = b"") -> Dump:
-        """Read the backup from its start. Names without the prefix may be left out, if that saves work."""
+    def dump(self) -> Dump:
+        """Read the backup from its start."""
 
     @abstractmethod
     def outline(self) -> Dump:
@@ -73,7 +72,7 @@ class _FileSource(Source):
         self._file: Final = file
         self._start: Final = file.tell() if file.seekable() else None
 
-    def dump(self, prefix: Name = b"") -> Dump:
+    def dump(self) -> Dump:
         if self._start is not None:
             self._file.seek(self._start)
         self._archive = ArchiveReader(self._file)
@@ -106,9 +105,9 @@ class DirectorySource(Source):
         """Close the directory and its manifest."""
         self._resources.close()
 
-    def dump(self, prefix: Name = b"") -> Dump:
-        """Read the manifest, and the content of the names with the prefix."""
-        return Dump(self._items(prefix))
+    def dump(self) -> Dump:
+        """Read the manifest, and the content that it names."""
+        return Dump(self._items())
 
     def outline(self) -> Dump:
         """Read only the manifest."""
@@ -159,14 +158,12 @@ class DirectorySource(Source):
             raise OSError(errno.EINVAL, "Not a regular file")
         return open(descriptor, "rb")
 
-    def _items(self, prefix: Name) -> Iterator[Item]:
+    def _items(self) -> Iterator[Item]:
         for item in items_in(self.manifest.at_dump()):
             if not isinstance(item, FilePage):
                 yield item
                 continue
             for name, file in item.files:
-                if not name.startswith(prefix):
-                    continue
                 if not file.size:
                     yield FilePage([(name, file)], 0)
                 elif (record := Record.parse(bytes_of(file.content))).size > PIECE_BYTES:

@@ -422,6 +422,13 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
     for name in ("b", "c-lost", "d"):
         assert (tmp_path / "series/latest/files" / name).read_bytes() == files[name]
 
+    status, said = fs(copied, "restore", str(nightly), "--only", "a")
+    assert (status, "a lost: not in this backup" in said) == (5, True)
+    (earlier := tmp_path / "earlier").write_bytes(complete)
+    status, said = fs(cluster, "restore", str(earlier), "--only", "", "--overwrite")
+    assert (status, re.findall("put (.*)", said)) == (0, ["a lost", "c-lost"])
+    await check_files(cluster, 1, files)
+
 
 async def test_content_that_is_still_in_the_log_needs_no_file(make_cluster: MakeCluster) -> None:
     """Small appends go through the log, which then makes blobs of them."""

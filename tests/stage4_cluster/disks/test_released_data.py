@@ -154,6 +154,23 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     if has_details:
         found = await details_in(restored, with_uploads=False)
         assert without_identities(found) == without_identities(details[: -len(WHENS)])
+    check_partial_restore(restored, tmp_path / "backup")
+
+
+def check_partial_restore(restored: Cluster, backup: Path) -> None:
+    """Check that ``restore --only`` brings back the same files as the whole restore did."""
+    address = f"127.0.0.1:{restored.port(1)}"
+    done = run_program("fs", "--servers", address, "restore", backup, "--only", "after/", "--into", "again/")
+    assert done.returncode == 0, done.stderr
+    with Client(address) as client:
+        whole, partial = (
+            {
+                it.name.removeprefix(folder): (client.read(it.name).content, client.info(it.name).attributes)
+                for it in client.list(folder)
+            }
+            for folder in (b"after/", b"again/")
+        )
+    assert partial == whole != {}
 
 
 def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
@@ -196,3 +213,4 @@ async def test_the_kept_versions_of_release_0_4_open(
     for rule, old in zip(rules, expected[0], strict=True):  # Restored blobs have no unused parts to charge.
         assert attrs.evolve(rule, kept_bytes=old.kept_bytes) == old
         assert 0 <= old.kept_bytes - rule.kept_bytes < 100
+    check_partial_restore(restored, tmp_path / "backup")

@@ -83,15 +83,22 @@ class Bar:
 
     @contextmanager
     def shown(self) -> Iterator[None]:
-        """Show the bar during the ``with`` block. Signals end the program only after everything is cleaned up."""
-        if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
-            signal.signal(signal.SIGINT, signal.default_int_handler)
-        try:
-            with ended_as_by_interrupt(), self._bars or nullcontext():
-                yield
-        except KeyboardInterrupt:
-            signal.signal(signal.SIGINT, signal.SIG_DFL)
-            signal.raise_signal(signal.SIGINT)
+        """Show the bar during the ``with`` block."""
+        with interruptible(), self._bars or nullcontext():
+            yield
+
+
+@contextmanager
+def interruptible() -> Iterator[None]:
+    """Let signals end the program only after the ``with`` block has cleaned up."""
+    if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        with ended_as_by_interrupt():
+            yield
+    except KeyboardInterrupt:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGINT)
 
 
 @click.command()
@@ -215,10 +222,25 @@ def _output_stream(file: str) -> Iterator[BinaryIO]:
 @click.command()
 @click.argument("file", type=PathOption(allow_dash=True))
 @click.option("--check", is_flag=True, help="Only check that FILE is a complete and undamaged backup.")
+@click.option("--only", metavar="PREFIX", help="Write just the files with this prefix, into a cluster that is in use.")
+@click.option("--exact", is_flag=True, help="With --only, take PREFIX as the whole path of one file.")
+@click.option("--into", metavar="PREFIX", help="With --only, put this in place of that prefix.")
+@click.option("--overwrite", is_flag=True, help="With --only, replace files that differ from the backup's.")
+@click.option("-n", "--dry-run", is_flag=True, help="With --only, list the changes, but make none.")
 @JSON
 @click.pass_context
-def restore(context: click.Context, file: str, check: bool, as_json: bool) -> None:
-    """Load the backup FILE into a new cluster.
+def restore(
+    context: click.Context,
+    file: str,
+    check: bool,
+    only: str | None,
+    exact: bool,
+    into: str | None,
+    overwrite: bool,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Load the backup FILE into a new cluster, or some of its files into any cluster.
 
     FILE can also be a directory that backup --into has made, such as DIR/latest.
 
@@ -233,21 +255,35 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
 
     FILE can be a pipe, or - for standard input. A copy is kept in TMPDIR meanwhile, so that nothing is changed unless
     the backup is complete.
+
+    With --only, the files are written as new versions, with their attributes. That needs only the permission to write
+    them. Nothing is deleted, and existing files stay as they are unless you add --overwrite.
     """
+    if only is None and (exact or into is not None or overwrite or dry_run):
+        raise click.UsageError("--exact, --into, --overwrite and --dry-run need --only PREFIX; '' stands for all files")
+    if only is not None and check:
+        raise click.UsageError("--check reads the whole backup: to check some files, use --only with --dry-run")
     name = "standard input" if file == _DASH else file
     if file == _DASH and (sys.stdin is None or is_terminal(sys.stdin)):
         fail("standard input has no backup: redirect it with < FILE, or from a pipe")
     if not check:
         administrator(context)
     bar = Bar("restoring")
+    source = sys.stdin.buffer if file == _DASH else Path(file)
     try:
+        if only is not None:
+            from fileserver.cli.fs_commands.admin import restore_only as partly  # noqa: PLC0415 - it takes time
+
+            choice = partly.choice_of(only, into, is_exact=exact)
+            with interruptible():
+                partly.restore_only(context, source, choice, overwrites=overwrite, is_dry_run=dry_run, as_json=as_json)
+            return
         with (
             explained_errors(),
             told_how_far(bar),
             bar.shown(),
             bulk_client(context) as client,
         ):
-            source = sys.stdin.buffer if file == _DASH else Path(file)
             restored = check_backup(source) if check else load(client, source, bar)
     except BadBackup as error:
         for problem in error.problems if isinstance(error, DamagedContent) and error.problems[1:] else ():

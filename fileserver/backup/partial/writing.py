@@ -1,0 +1,246 @@
+"""Write the chosen files of a backup into a cluster, next to its other clients.
+
+Each write requires the version that was seen, or that there is no such file, so it never undoes a concurrent change. A
+file arrives whole or not at all, and equal files are skipped. So an interrupted restore can simply be run again.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple, Protocol
+
+from fileserver.backup.batches import naming
+from fileserver.backup.partial.selection import SMALL_BYTES, Entry, Selection, checksum_of
+from fileserver.backup.sources import DamagedContent
+from fileserver.backup.standby.reading import blocks
+from fileserver.client import (
+    BadRequestError,
+    Client,
+    ClientError,
+    DeniedError,
+    GoneError,
+    NoSuchFileError,
+    NotAppliedError,
+    VersionError,
+)
+from fileserver.client.session import Reply, expect, files_in, run
+from fileserver.client.sync.report import Report
+from fileserver.model.answers import Details, Excerpt
+from fileserver.model.commands import Cas, Check, Delete, Proposal, Rename, Touch, Write
+from fileserver.model.contents import bytes_of
+from fileserver.model.errors import Reason
+from fileserver.model.files import PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, flags_of, with_flags
+from fileserver.model.metadata import after_overwrite
+from fileserver.model.names import is_too_long, path_of
+from fileserver.model.queries import Info, ListFiles, Query, ReadRange
+
+_BATCH_FILES: Final = 500
+_TEMPORARY_SECONDS: Final = 600
+_FULL: Final = (Reason.OVER_QUOTA, Reason.OVER_QUOTA_KEPT)
+
+
+class RestoreReport(Report, Protocol):
+    """Receives what a partial restore does. Paths are those in the cluster."""
+
+    def skipped(self, path: bytes) -> None:
+        """Note a file that differs from the backup's, and stays as it is."""
+
+
+class _Step(NamedTuple):
+    """A file to write."""
+
+    entry: Entry
+    present: File | None
+    """The file that it replaces."""
+
+    @property
+    def attributes(self) -> Attributes:
+        """As after ``revert``, a file keeps its owner and mode if the backup has none. So a private one stays so."""
+        saved = self.entry.file.attributes
+        return after_overwrite(self.entry.name, self.present.attributes, saved) if self.present else saved
+
+    @property
+    def command(self) -> Cas:
+        """The write, without its content if that is large."""
+        name, file = self.entry.name, self.entry.file
+        return Cas(name, file.content, self.present.version if self.present else 0, file.exptime(0), self.attributes)
+
+    @property
+    def looks_done(self) -> bool:
+        """Whether only the content could differ. The protocol doesn't show memcached's flags."""
+        present, saved = self.present, self.entry.file
+        return (
+            present is not None
+            and (present.size, bool(present.deadline_us)) == (saved.size, bool(saved.deadline_us))
+            and with_flags(0, present.attributes) == with_flags(0, self.attributes)
+        )
+
+
+class Writer:
+    """One run of ``restore --only``."""
+
+    def __init__(self, client: Client, report: RestoreReport, *, overwrites: bool, is_dry_run: bool) -> None:
+        self._client: Final = client
+        self._report: Final = report
+        self._overwrites: Final = overwrites
+        self._is_dry_run: Final = is_dry_run
+
+    def restore(self, selection: Selection) -> None:
+        """Write the files, and report those that fail. Raises ClientError if the others would fail too."""
+        self._report.expect(selection.files, selection.size_bytes)
+        for name in selection.lost:
+            self._fail(name, "not in this backup, because its content was lost when the backup was made")
+        for batch in self._batches(selection):
+            steps = self._without_clashes(self._steps(batch), selection.namesakes)
+            self._write_all(steps)
+            self._report.advance(len(batch), sum(entry.file.size for entry in batch))
+
+    def _batches(self, entries: Iterable[Entry]) -> Iterator[list[Entry]]:
+        """Group small files, with their content loaded. A large one goes alone and without content."""
+        batch: list[Entry] = []
+        size_bytes = 0
+        for entry in entries:
+            file = entry.file
+            if is_too_long(entry.name):
+                self._fail(entry.name, f"a path is limited to {PATH_BYTES_MAX:,} bytes: choose a shorter --into")
+                continue
+            size_bytes += (own_bytes := file.size + attributes_bytes(file.attributes))
+            if batch and (len(batch) == _BATCH_FILES or size_bytes > SMALL_BYTES):
+                yield batch
+                batch, size_bytes = [], own_bytes
+            if file.size > SMALL_BYTES:
+                yield [entry._replace(file=file._replace(content=b""))]
+                size_bytes = 0
+                continue
+            try:
+                batch.append(entry._replace(file=file._replace(content=b"".join(entry.pieces()))))
+            except DamagedContent as error:
+                self._refused(entry.name, error)
+        if batch:
+            yield batch
+
+    def _steps(self, batch: Sequence[Entry]) -> list[_Step]:
+        """Look at the cluster's files, and return what has to be written."""
+        found = [expect(Details, it).file if it else None for it in self._ask([Info(entry.name) for entry in batch])]
+        steps = [*map(_Step, batch, found)]
+        equal, needed = self._equal([step for step in steps if step.looks_done]), []
+        for step in steps:
+            if step.entry.name in equal:
+                self._report.unchanged()
+            elif step.present and not self._overwrites:
+                self._report.skipped(path_of(step.entry.name))
+            else:
+                needed.append(step)
+        return needed
+
+    def _equal(self, steps: Sequence[_Step]) -> set[Name]:
+        """Return the files that have the backup's content. A stored checksum says only what was once written."""
+        try:
+            if len(steps) == 1 and (entry := steps[0].entry).file.size > SMALL_BYTES and (file := steps[0].present):
+                return {entry.name} if checksum_of(blocks(self._client, entry.name, file)) == entry.checksum else set()
+            read = self._ask([ReadRange(entry.name, 0, entry.file.size + 1) for entry, _ in steps])
+        except (NoSuchFileError, GoneError):  # The large file has just been replaced.
+            return set()
+        except NotAppliedError as error:
+            # In the middle of large content, a server can only report damage by closing the connection.
+            if error.reason is not Reason.CONTENT_DAMAGED and steps[0].entry.file.size <= SMALL_BYTES:
+                raise
+            return {name for step in steps for name in self._equal([step])} if steps[1:] else set()
+        return {
+            entry.name
+            for (entry, _), it in zip(steps, read, strict=True)
+            if it and bytes_of(expect(Excerpt, it).content) == entry.file.content
+        }
+
+    def _without_clashes(self, steps: Sequence[_Step], namesakes: Collection[Name]) -> list[_Step]:
+        """Refuse new files that would make one name both a file and a folder, which no mount or ``get`` could show."""
+        new = [step.entry.name for step in steps if not step.present]
+        folders = {name: [name[:at] for at in range(1, len(name)) if name.startswith(b"/", at)] for name in new}
+        parents = [*{it for each in folders.values() for it in each if it not in namesakes and not it.endswith(b"/")}]
+        files = {name for name, it in zip(parents, self._ask([*map(Info, parents)], probes=True), strict=True) if it}
+        doubtful = [it for it in (*new, *files) if not (it in namesakes or it.endswith(b"/") or is_too_long(it + b"/"))]
+        listings = self._ask([ListFiles(name + b"/", limit=1) for name in doubtful], probes=True)
+        taken = {name for name, it in zip(doubtful, listings, strict=True) if it and any(files_in(it))}
+        clashes = {name: "it is a folder now" for name in new if name in taken}
+        for name in new:
+            for file in (files - taken).intersection(folders[name]):
+                clashes[name] = f"{path_of(file).decode(errors='replace')} is a file now"
+        for name, why in clashes.items():
+            self._fail(name, f"{why}: move that away, or use --into")
+        return [step for step in steps if step.entry.name not in clashes]
+
+    def _ask(self, queries: Sequence[Query], *, probes: bool = False) -> list[Reply | None]:
+        """Return None for each missing file. A probe may be denied: a permission for conf/ doesn't include conf."""
+        replies = run(self._client.session.ask_all(queries))
+        for reply in replies:
+            if isinstance(reply, DeniedError) and not probes:
+                raise reply
+        return [None if isinstance(reply, ClientError) else reply for reply in replies]
+
+    def _write_all(self, steps: Sequence[_Step]) -> None:
+        """Write files in one transaction. If that is refused, halve it until the file at fault is alone."""
+        if len(steps) > 1 and not self._is_dry_run and not any(flags_of(it.entry.file.attributes) for it in steps):
+            with suppress(BadRequestError, NoSuchFileError, VersionError):
+                run(self._client.session.call(Proposal(tuple(step.command for step in steps), is_transaction=True)))
+                for entry, _ in steps:
+                    self._report.changed("put", path_of(entry.name), entry.file.size)
+                return
+        if len(steps) > 1:
+            self._write_all(steps[: len(steps) // 2])
+            self._write_all(steps[len(steps) // 2 :])
+        elif steps:
+            entry = steps[0].entry
+            try:
+                self._write(steps[0])
+            except (BadRequestError, NoSuchFileError, VersionError, DamagedContent) as error:
+                self._refused(entry.name, error)
+            else:
+                self._report.changed("put", path_of(entry.name), entry.file.size)
+
+    def _write(self, step: _Step) -> None:
+        entry, cas, session = step.entry, step.command, self._client.session
+        if self._is_dry_run:
+            for _ in entry.pieces() if entry.file.size > SMALL_BYTES else ():  # This finds damage.
+                pass
+        elif not flags_of(cas.attributes):
+            self._send(cas, entry)
+        else:  # Only an unconditional write can set memcached's flags, so it goes to a name that nobody else uses.
+            temporary = b"%b.restoring-%b" % (cas.name, secrets.token_hex(8).encode())
+            self._send(Write(temporary, cas.content, _TEMPORARY_SECONDS, cas.attributes), entry)
+            commands = Check(cas.name, cas.if_version), Rename(temporary, cas.name), Touch(cas.name, cas.exptime)
+            try:
+                run(session.call(Proposal(commands, is_transaction=True)))
+            except (BadRequestError, NoSuchFileError, VersionError):
+                run(session.call(Proposal((Delete(temporary),))))
+                raise
+
+    def _send(self, command: Cas | Write, entry: Entry) -> None:
+        session = self._client.session
+        if entry.file.size > SMALL_BYTES:
+            with run(session.upload((command,), entry.file.size)) as upload:
+                for piece in entry.pieces():
+                    run(upload.send(piece))
+                run(upload.commit())
+        elif isinstance(command, Write):
+            run(session.call_idempotent([command]))
+        else:
+            run(session.call(Proposal((command,))))
+
+    def _refused(self, name: Name, error: ClientError | DamagedContent) -> None:
+        if isinstance(error, DamagedContent):
+            self._fail(name, f"in the backup, {error}: try another backup")
+        elif isinstance(error, NoSuchFileError | VersionError):
+            if self._overwrites:
+                self._fail(name, "it wasn't replaced, because somebody has just changed it")
+            else:
+                self._report.skipped(path_of(name))
+        elif isinstance(error, DeniedError) or error.reason in _FULL:
+            with naming(name.decode(errors="replace")):
+                raise error
+        else:
+            self._fail(name, str(error))
+
+    def _fail(self, name: Name, why: str) -> None:
+        self._report.failed(path_of(name), why)

@@ -1,0 +1,104 @@
+"""``bin/fs restore --only``: its checks, its output and its exit status."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Final
+
+import click
+
+from fileserver.backup.partial.selection import Choice, Selection
+from fileserver.backup.partial.writing import Writer
+from fileserver.backup.sources import Place, opened
+from fileserver.cli.common import fail
+from fileserver.cli.fs_commands.connection import connected
+from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
+from fileserver.cli.fs_commands.files.sync_report import PrintedReport
+from fileserver.cli.fs_commands.json_output import print_json
+from fileserver.cli.terminal import one_line
+from fileserver.client import ClientError, IncompleteError, NoSuchFileError
+from fileserver.client.arguments import encode_prefix
+from fileserver.client.session import run
+from fileserver.model.names import name_of, path_of
+from fileserver.model.queries import MayWrite
+
+
+class _Report(PrintedReport):
+    def __init__(self, *, as_json: bool) -> None:
+        super().__init__(lists=True, as_json=as_json)
+        self._is_json: Final = as_json
+
+    def skipped(self, path: bytes) -> None:
+        self.counts["skipped"] += 1
+        if self._is_json:
+            print_json(action="skip", path=path)
+            sys.stdout.flush()
+        else:
+            self.warn(f"{path.decode(errors='replace')}: not restored, because a different file has this name")
+
+    def summarize(self, *, is_dry_run: bool) -> None:
+        self.hide_bar()
+        counts = {"restored": self.counts["transferred"]}
+        counts |= {key: self.counts[key] for key in ("unchanged", "skipped", "failed")}
+        if self._is_json:
+            print_json(action="summary", dry_run=is_dry_run, bytes=self.counts["bytes"], **counts)
+        else:
+            totals = ", ".join(f"{count:,} {key}" for key, count in counts.items() if count or key == "restored")
+            print(totals + (" (dry run: nothing was changed)" if is_dry_run else ""), flush=True)
+        if counts["skipped"]:
+            self.warn("to replace the skipped files, use --overwrite; to restore them elsewhere, use --into")
+
+
+def choice_of(only: str, into: str | None, *, is_exact: bool) -> Choice:
+    """Return the files that the options name. Refuse an ``--into`` that would garble their names."""
+    with explained_errors():
+        prefix, target = (path_of(encode_prefix(os.fsencode(it))) for it in (only, only if into is None else into))
+    is_folder, is_into_folder = (not it or it.endswith(b"/") for it in (prefix, target))
+    if is_folder and not is_into_folder:
+        raise click.UsageError(f"--only names a folder, so --into has to end with a slash too: use --into {into}/")
+    if is_into_folder and not is_folder:
+        meant = f"{into}{only.rpartition('/')[2]}"
+        raise click.UsageError(
+            f"--into replaces all of {only}: use --into {meant}, or --only {only}/ for the files of a folder"
+        )
+    return Choice(prefix, target, is_exact)
+
+
+def restore_only(
+    context: click.Context, place: Place, choice: Choice, *, overwrites: bool, is_dry_run: bool, as_json: bool
+) -> None:
+    """Restore the chosen files. Raises BadBackup and OSError."""
+    report = _Report(as_json=as_json)
+    with connected(context) as client:
+        if choice.into:  # Reading the backup may take long, so a missing permission should show first.
+            run(client.session.call(MayWrite(name_of(choice.into), is_prefix=True)))
+        with opened(place) as source:
+            selection = Selection(source, choice)
+            if not selection.files and not selection.lost:
+                fail(one_line(_why_nothing(choice, selection), sys.stderr), EXIT_STATUS[NoSuchFileError])
+            try:
+                Writer(client, report, overwrites=overwrites, is_dry_run=is_dry_run).restore(selection)
+            except ClientError as error:
+                if is_dry_run or not (done := report.counts["transferred"]):
+                    raise
+                report.hide_bar()
+                advice = f"only {done:,} of {selection.files:,} files were restored; run the command again for the rest"
+                fail(f"{error}: {advice}", EXIT_STATUS[IncompleteError])
+            finally:
+                report.hide_bar()
+    report.summarize(is_dry_run=is_dry_run)
+    if report.counts["failed"]:
+        sys.exit(EXIT_STATUS[IncompleteError])
+
+
+def _why_nothing(choice: Choice, selection: Selection) -> str:
+    prefix = choice.prefix.decode(errors="replace")
+    what = f"the backup has no file {'named' if choice.is_exact else 'whose path begins with'} '{prefix}'"
+    if selection.has_kept_versions:
+        return f"{what}, only kept versions: use an earlier backup, or restore all of this one into a new cluster"
+    if prefix.startswith(("/", "./", "files/")):
+        return f"{what}: give the path as the cluster has it, without {prefix[: prefix.index('/') + 1]} in front"
+    if "*" in prefix or "?" in prefix:
+        return f"{what}: --only takes the beginning of a path, not a pattern"
+    return f"{what}: --only '' --dry-run lists the files that the cluster lacks"
