@@ -17,6 +17,11 @@ from fileserver.config.tls import TlsConfig, key_of, tls_of
 from raftnode.network.tls.files import TlsFiles
 
 DEFAULT_CLUSTER_NAME = "quintet"
+CERTIFICATE_LIFETIME_SECONDS = 90 * 86400
+CERTIFICATE_LIFETIME_SECONDS_MIN = 20
+"""A server needs a few seconds to notice its new certificate, before the old one expires."""
+CERTIFICATE_LIFETIME_SECONDS_MAX = 730 * 86400
+"""Some clients refuse certificates that are valid for much longer."""
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -59,6 +64,14 @@ class ClusterConfig:
     """Close a connection if a request or reply makes no progress for this long."""
     tls: Mapping[str, Any] = attrs.field(factory=dict, hash=False)
     """The object in the file; see :meth:`tls_of`."""
+    authority_key: str = ""
+    """The file with the key of the authority in ``tls``. With it, a server renews its certificate and admits others."""
+    certificate_lifetime_seconds: int = CERTIFICATE_LIFETIME_SECONDS
+    """How long the certificates are valid that a server makes for itself."""
+    wants_vote: bool = False
+    """Whether a server that has no vote asks the leader for one."""
+    replaces: int = 0
+    """The server that leaves the cluster when this one gets its vote; 0 for none."""
     directory: Path = attrs.field(default=Path(), eq=False)
     """The directory of the file."""
 
@@ -126,7 +139,11 @@ class ClusterConfig:
             **({} if self.new_cluster else {"new_cluster": False}),  # Release 0.2.0 refuses the key.
             **({} if self.content_memory_bytes is None else {"content_memory_bytes": self.content_memory_bytes}),
             **({"tls": self.tls} if self.tls else {}),
+            **({"wants_vote": True} if self.wants_vote else {}),
+            **({"replaces": self.replaces} if self.replaces else {}),
         }
+        if self.authority_key:
+            document |= {"authority_key": self.authority_key, "certificate_lifetime": self.certificate_lifetime_seconds}
         return json.dumps({key: _without_fraction(value) for key, value in document.items()}, indent=1) + "\n"
 
 

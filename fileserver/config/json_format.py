@@ -10,8 +10,8 @@ from typing import Any
 
 from fileserver.config.addresses import is_host
 from fileserver.config.checks import LARGEST_CONTENT_BYTES, ConfigError, check_keys, integer
-from fileserver.config.cluster import ClusterConfig
-from fileserver.config.servers import parse_servers
+from fileserver.config.cluster import CERTIFICATE_LIFETIME_SECONDS_MAX, CERTIFICATE_LIFETIME_SECONDS_MIN, ClusterConfig
+from fileserver.config.servers import parse_server_id, parse_servers
 from fileserver.config.tls import check_tls
 
 LONGEST_CLUSTER_NAME = 200
@@ -104,6 +104,15 @@ def _flag(key: str, value: Any) -> bool:
     return value
 
 
+def _path(key: str, value: Any) -> str:
+    if not isinstance(value, str) or not value or "\0" in value:
+        raise ConfigError(key, "must be the path of a file")
+    return value
+
+
+_lifetime = partial(integer, least=CERTIFICATE_LIFETIME_SECONDS_MIN, most=CERTIFICATE_LIFETIME_SECONDS_MAX)
+
+
 def _http_hosts(key: str, value: Any) -> tuple[str, ...]:
     if not isinstance(value, list):
         raise ConfigError(key, 'must be a list of host names, such as ["files.example.com"]')
@@ -133,4 +142,8 @@ _SETTINGS: tuple[tuple[str, str, Callable[[str, Any], Any]], ...] = (
     ("idle_timeout", "idle_timeout_us", _seconds_or_never),
     ("request_progress_timeout", "request_progress_timeout_us", _seconds),
     ("tls", "tls", check_tls),
+    ("authority_key", "authority_key", _path),
+    ("certificate_lifetime", "certificate_lifetime_seconds", _lifetime),
+    ("wants_vote", "wants_vote", _flag),
+    ("replaces", "replaces", parse_server_id),
 )

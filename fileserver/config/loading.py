@@ -46,4 +46,7 @@ def parse_config(text: str) -> ClusterConfig:
         raise ConfigError("election_timeout_ms", "the first number must not be greater than the second")
     if config.heartbeat_us >= config.election_timeout_min_us:
         raise ConfigError("heartbeat_ms", "must be less than election_timeout_ms")
+    if config.authority_key and ((tls := config.tls_of("peer")) is None or tls.key is not None):
+        why = 'needs "tls" for the peer port, without "key": the server writes its certificate and key into "cert"'
+        raise ConfigError("authority_key", why)
     return config

@@ -1,38 +1,27 @@
-"""Make certificates for the servers and clients of a cluster, with an authority of their own, by ``openssl``."""
+"""Make certificates for the servers and clients of a cluster, as files in one directory."""
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
-import subprocess
-import tempfile
 import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from fileserver.config import ClusterConfig, ServerConfig
-from fileserver.config.addresses import ip_of, is_loopback
+from fileserver.config import ClusterConfig
+from fileserver.host.durable_file import write_durably
 from fileserver.model.names import is_forbidden
 from fileserver.model.users import USER_BYTES_MAX
-from raftnode.network.tls.files import TlsFiles
-from raftnode.network.tls.names import certified_name
+from raftnode.network.tls.files import CertificateError, TlsFiles
 
 CA_DAYS: Final = 3650
 DAYS: Final = 825
 """How long certificates are valid. Some clients refuse those of servers that are valid for longer."""
-_REQUEST: Final = ("req", "-config", "config", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
-_CONFIG: Final = """
-[req]
-distinguished_name = name
-[name]
-[authority]
-basicConstraints = critical,CA:TRUE
-keyUsage = critical,keyCertSign,cRLSign
-subjectKeyIdentifier = hash
-"""
-"""For ``openssl req``, which otherwise depends on the system's configuration."""
+_DAYS_MAX: Final = 1_000_000
+"""Dates end with the year 9999."""
+_DAY_SECONDS: Final = 86400
+_BACKDATED_SECONDS: Final = 3600
+"""For machines whose clocks are behind."""
 _is_file_stem: Final = re.compile(r"(?!server-[0-9]+$|ca$|[.-])[^/]+").fullmatch
 
 
@@ -49,14 +38,20 @@ class CertificatesError(Exception):
 
 
 def make_certificates(
-    directory: Path, config: ClusterConfig | None, clients: Iterable[str] = (), days: int = DAYS
+    directory: Path,
+    config: ClusterConfig | None,
+    clients: Iterable[str] = (),
+    days: int = DAYS,
+    *,
+    is_lasting: bool = False,
 ) -> list[Path]:
     """Make a certificate for each server and client, and return the files. Earlier ones are replaced.
 
-    The authority is made only if the directory has none. Each certificate is in ``NAME.pem``, its key in ``NAME.key``.
+    The authority is made only if the directory has none; one that ``is_lasting`` never expires. Each certificate is in
+    ``NAME.pem``, its key in ``NAME.key``.
 
     Raises:
-        CertificatesError: a name is invalid, ``openssl`` is missing or fails, or the directory can't be written.
+        CertificatesError: a name is invalid, the authority can't be used, or the directory can't be written.
     """
     for name in clients:
         if any(map(is_forbidden, name)) or len(name.encode()) > USER_BYTES_MAX or not _is_file_stem(name):
@@ -65,14 +60,24 @@ def make_certificates(
                 "and don't use the name of a server or the authority"
             )
             raise CertificatesError(f"{name!r} can't be the name of a client: {why}")
+    from fileserver.server.certificates.authority import LASTING, Authority, Validity, hosts_of  # noqa: PLC0415
+
+    def from_now(valid_days: int) -> Validity:
+        return Validity(time.time() - _BACKDATED_SECONDS, time.time() + min(valid_days, _DAYS_MAX) * _DAY_SECONDS)
+
+    hosts = {f"server-{each.server_id}": hosts_of(each, config) for each in config.servers} if config else {}
+    hosts |= {name: set() for name in clients}
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=directory, prefix=".new-") as temporary:
-            workshop = _Workshop(directory, Path(temporary), days)
-            servers = () if config is None else config.servers
-            made = [] if (directory / "ca.pem").exists() else [workshop.make_authority(config)]
-            made += [workshop.make(f"server-{each.server_id}", _extensions(each, config)) for each in servers]
-            return [*made, *(workshop.make(name, "extendedKeyUsage=clientAuth") for name in clients)]
+        made, ca = [], directory / "ca.pem"
+        if not ca.exists():
+            validity = LASTING if is_lasting else from_now(CA_DAYS)
+            made.append(_save(ca, *Authority.new(config.cluster if config else "quintet", validity).pem))
+        authority = Authority.read(ca, ca.with_suffix(".key"))
+        issued = {name: authority.issue(name, hosts[name], from_now(days)) for name in hosts}
+        return [*made, *(_save(directory / f"{name}.pem", *files) for name, files in issued.items())]
+    except CertificateError as error:
+        raise CertificatesError(error.why) from error
     except OSError as error:
         raise CertificatesError(f"{error.filename or directory}: {error.strerror or error}") from error
 
@@ -83,7 +88,7 @@ def refresh_certificates(config: ClusterConfig, *, has_moved: bool) -> None:
     Raises CertificatesError.
     """
     if config.tls == LOCAL_TLS:
-        oldest = time.time() - DAYS * 86400 / 2
+        oldest = time.time() - DAYS * _DAY_SECONDS / 2
         files = [config.directory / "certificates" / f"server-{each.server_id}.pem" for each in config.servers]
         if has_moved or any(not file.exists() or file.stat().st_mtime < oldest for file in files):
             make_certificates(config.directory / "certificates", config)
@@ -97,63 +102,9 @@ def client_files(config: ClusterConfig, server_id: int | None = None) -> TlsFile
     return files if tls.client_cert == "required" else TlsFiles(ca=files.ca)
 
 
-def _extensions(server: ServerConfig, config: ClusterConfig | None) -> str:
-    """Return what a server's certificate says: its hosts, and that it also connects to the others."""
-    hosts = {address.host for address in server.addresses.values()}
-    if all(is_loopback(host) for host in hosts):
-        hosts |= {"localhost", "127.0.0.1", "::1"}
-    hosts |= {*config.http_hosts} - {"*"} if config else set()
-    names = ",".join(f"{'IP' if ip_of(host) else 'DNS'}:{host}" for host in sorted({*map(certified_name, hosts)}))
-    return f"extendedKeyUsage=serverAuth,clientAuth\nsubjectAltName={names}"
-
-
-class _Workshop:
-    """Makes files in a temporary directory, and moves them to their place when they are complete."""
-
-    def __init__(self, directory: Path, temporary: Path, days: int) -> None:
-        self._directory = directory
-        self._days = days
-        self._temporary = temporary
-        (temporary / "config").write_text(_CONFIG, encoding="ascii")
-
-    def make_authority(self, config: ClusterConfig | None) -> Path:
-        """Make the authority that all certificates are signed with."""
-        name = re.sub(r"[^\w .-]", "", f"{config.cluster if config else 'quintet'} CA", flags=re.ASCII)[:64]
-        files = ("-keyout", "ca.key", "-out", "ca.pem")
-        self._run(
-            *(*_REQUEST, "-x509", "-extensions", "authority", "-days", str(CA_DAYS), "-sha256"),
-            *("-subj", f"/CN={name}", *files),
-        )
-        return self._publish("ca")
-
-    def make(self, name: str, extensions: str) -> Path:
-        """Make a certificate."""
-        subject = "/CN=" + re.sub(r"[\\+]", r"\\\g<0>", name)
-        self._run(*_REQUEST, "-utf8", "-subj", subject, "-keyout", f"{name}.key", "-out", "request")
-        usual = "basicConstraints=critical,CA:FALSE\nkeyUsage=critical,digitalSignature\nauthorityKeyIdentifier=keyid"
-        (self._temporary / "extensions").write_text(f"{usual}\n{extensions}\n", encoding="ascii")
-        authority = [f"{self._directory.absolute() / 'ca'}{suffix}" for suffix in (".pem", ".key")]
-        serial = f"0x{os.urandom(16).hex()}"
-        self._run(
-            *("x509", "-req", "-in", "request", "-CA", authority[0], "-CAkey", authority[1], "-set_serial", serial),
-            *("-days", str(self._days), "-sha256", "-extfile", "extensions", "-out", f"{name}.pem"),
-        )
-        return self._publish(name)
-
-    def _run(self, *arguments: str) -> None:
-        program = shutil.which("openssl")
-        if program is None:
-            raise CertificatesError("the program openssl is missing: install the package openssl")
-        done = subprocess.run(
-            [program, *arguments], cwd=self._temporary, capture_output=True, text=True, check=False, umask=0o077
-        )
-        if done.returncode:
-            lines = done.stderr.strip().splitlines() or ["no reason given"]
-            raise CertificatesError(f"openssl {arguments[0]} failed: {lines[-1]}")
-
-    def _publish(self, name: str) -> Path:
-        made = self._directory / f"{name}.pem"
-        (self._temporary / made.name).chmod(0o644)
-        (self._temporary / f"{name}.key").replace(made.with_suffix(".key"))
-        (self._temporary / made.name).replace(made)
-        return made
+def _save(path: Path, cert: str, key: str) -> Path:
+    """Write a certificate and its key. Every user may read the certificate."""
+    write_durably(path.with_suffix(".key"), key, mode=0o600)
+    write_durably(path, cert)
+    path.chmod(0o644)
+    return path

@@ -17,6 +17,7 @@ import attrs
 
 from fileserver.config import ClusterConfig, load_config, with_s3
 from fileserver.host import ports
+from fileserver.host.durable_file import write_durably
 from fileserver.host.programs import as_typed
 from fileserver.host.server_log import LOG_NAME
 from fileserver.host.tls import Encryption
@@ -24,7 +25,6 @@ from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, 
 from fileserver.local_cluster.resizing import resized
 from fileserver.server.backend.members import as_member
 from fileserver.server.directory import identity, members_file, pidfile
-from fileserver.server.directory.durable_file import write_durably
 from fileserver.server.directory.members_file import first_members
 
 CONFIG_NAME: Final = "cluster.json"

@@ -16,13 +16,13 @@ import attrs
 
 from fileserver.client.session import BlockingDriver, run
 from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
+from fileserver.host.durable_file import write_durably
 from fileserver.host.programs import how_it_ended, module_command
 from fileserver.host.server_log import LOG_NAME
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.directory import CONFIG_NAME, last_line, open_log, server_directory
 from fileserver.local_cluster.processes import POLL_SECONDS, Process, Processes, spawn
 from fileserver.local_cluster.readiness import Statuses, ask_status, why_no_running_leader, why_not_ready
-from fileserver.server.directory.durable_file import write_durably
 
 READY_SECONDS: Final = 60.0
 

@@ -44,7 +44,7 @@ class LocalServer:
 
     def write(self) -> None:
         """Record the server in its directory. Raises OSError."""
-        from fileserver.server.directory.durable_file import write_durably  # noqa: PLC0415 - clients only read
+        from fileserver.host.durable_file import write_durably  # noqa: PLC0415 - clients only read
 
         tls = self.tls and [each and str(each.absolute()) for each in (self.tls.cert, self.tls.key, self.tls.ca)]
         contact = {"configured": str(self.configured), "listening": str(self.listening), "tls": tls}

@@ -19,7 +19,7 @@ from typing import Final
 
 import trio
 
-from fileserver.server.directory.durable_file import write_durably
+from fileserver.host.durable_file import write_durably
 from raftnode.network.transport import Transport
 from raftnode.sessions.replica import Replica
 

@@ -14,8 +14,8 @@ from typing import Any, Final
 import attrs
 
 from fileserver.config import ClusterConfig, ConfigError, ServerConfig
+from fileserver.host.durable_file import write_durably
 from fileserver.server.backend.members import configuration_of, members_of, parse_document, to_document
-from fileserver.server.directory.durable_file import write_durably
 from raftnode.storage.errors import FULL_ERRORS, DiskFailed
 from statemachine.interface.configuration import Configuration
 

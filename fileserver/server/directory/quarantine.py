@@ -13,8 +13,8 @@ from typing import Final
 
 import trio
 
+from fileserver.host.durable_file import write_durably
 from fileserver.server.backend.comparison import Comparison
-from fileserver.server.directory.durable_file import write_durably
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from raftnode.network.transport import Transport

@@ -57,7 +57,23 @@ def test_mistakes(arguments: tuple[str, ...], why: str, tmp_path: Path) -> None:
     assert not (tmp_path / "new").exists()
 
 
-def test_openssl_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_other_program_is_needed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    done = invoke("fs", "certificates", tmp_path / "new", "--client", "anna")
-    assert (done.returncode, one_line(done)) == (2, "the program openssl is missing: install the package openssl")
+    assert names(invoke("fs", "certificates", tmp_path / "new", "--client", "anna").stdout) == ["ca.pem", "anna.pem"]
+
+
+@pytest.mark.parametrize("key", ["ec -pkeyopt ec_paramgen_curve:prime256v1", "rsa:2048", "ed25519"])
+def test_an_authority_that_openssl_has_made_keeps_signing(key: str, tmp_path: Path) -> None:
+    command = f"openssl req -x509 -newkey {key} -nodes -subj /CN=old -keyout ca.key -out ca.pem"
+    subprocess.run(command.split(), cwd=tmp_path, capture_output=True, check=True)
+    assert names(invoke("fs", "certificates", tmp_path, "--client", "anna").stdout) == ["anna.pem"]
+    subprocess.run(["openssl", "verify", "-CAfile", "ca.pem", "anna.pem"], cwd=tmp_path, check=True)
+
+
+def test_the_key_of_another_authority(tmp_path: Path) -> None:
+    for name in ("one", "other"):
+        invoke("fs", "certificates", tmp_path / name, "--client", "anna")
+    (tmp_path / "other/ca.key").replace(tmp_path / "one/ca.key")
+    done = invoke("fs", "certificates", tmp_path / "one", "--client", "bob")
+    assert done.returncode == 2
+    assert "ca.key isn't the key of a certificate in" in one_line(done)

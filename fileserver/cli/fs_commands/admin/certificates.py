@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import click
@@ -21,17 +22,25 @@ from fileserver.local_cluster.certificates import DAYS, CertificatesError, make_
 )
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="Make a certificate for this client, too.")
 @click.option("--days", type=click.IntRange(min=1), default=DAYS, show_default=True, help="How long they are valid.")
-def certificates(directory: Path, config_file: Path | None, clients: tuple[str, ...], days: int) -> None:
+@click.option("--authority", is_flag=True, help="Make only an authority, to replace that of a cluster made by init.")
+def certificates(
+    directory: Path, config_file: Path | None, clients: tuple[str, ...], days: int, authority: bool
+) -> None:
     """Make certificates for the servers and clients of a cluster, in DIRECTORY.
 
     The first run also makes an authority, ca.pem with its key ca.key, which signs them. Run it again to replace the
     certificates before they expire, or with --client alone to add clients.
     """
-    if config_file is None and not clients:
+    if authority:
+        if config_file is not None or clients:
+            raise click.UsageError("--authority can't be combined with --config or --client")
+        if os.path.exists(directory / "ca.pem"):
+            fail(f"{directory} has an authority already: name a new directory")
+    elif config_file is None and not clients:
         raise click.UsageError("name the servers with --config cluster.json, or clients with --client")
     try:
         config = None if config_file is None else load_config(config_file)
-        for path in make_certificates(directory, config, clients, days):
+        for path in make_certificates(directory, config, clients, days, is_lasting=authority):
             print(path)
     except (ConfigError, CertificatesError) as error:
         fail(str(error))

@@ -8,11 +8,12 @@ from pathlib import Path
 from raftnode.storage.filesystem import OsFileSystem
 
 
-def write_durably(path: Path, text: str) -> None:
+def write_durably(path: Path, text: str, mode: int = 0o666) -> None:
     """Create or replace a file, and flush it to the disk. If this fails, the old file is still there."""
     temporary = path.with_suffix(".tmp")
     try:
-        with temporary.open("w", encoding="utf-8") as file:
+        temporary.unlink(missing_ok=True)  # One that a crash has left may have another mode.
+        with open(temporary, "w", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             file.write(text)
             file.flush()
             os.fsync(file.fileno())
