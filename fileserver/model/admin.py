@@ -1,4 +1,4 @@
-"""What an administrator can tell a server to do. These requests need all permissions, and are answered with `Done`."""
+"""What an administrator can tell a server to do. These requests need all permissions, or a join token."""
 
 from __future__ import annotations
 
@@ -38,4 +38,20 @@ class Compare:
     digest: bytes
 
 
-AdminRequest: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare
+@value
+class Invite:
+    """Make a join token (:mod:`fileserver.model.join_tokens`). The answer is a JSON object, like the status."""
+
+    seconds: int
+
+
+@value
+class Join:
+    """Let a machine join (:mod:`fileserver.server.backend.admissions`). The answer is a JSON object too."""
+
+    ticket: bytes
+    """That of a join token, in hexadecimal."""
+    document: bytes
+
+
+AdminRequest: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare | Invite | Join

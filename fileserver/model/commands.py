@@ -660,6 +660,18 @@ class NoteErased:
     purges: int
 
 
+@command(90, "revoke invitations", since=4, needs_memory=False, needs_disk=False)
+class RevokeInvitations:
+    """Make all join tokens invalid that were made so far (:mod:`fileserver.model.join_tokens`)."""
+
+
+@command(91, "reserve server id", since=4)
+class ReserveServerId:
+    """Choose the id of a new server, which is the result."""
+
+    at_least: int
+
+
 @command(61, "compact", since=3)
 class Compact:
     """Replace pieces of a file by equal content, in place (:mod:`fileserver.store.commands.compaction`)."""
@@ -807,6 +819,8 @@ Command: TypeAlias = (
     | ForgetContent
     | ForgetDeleted
     | NoteErased
+    | RevokeInvitations
+    | ReserveServerId
     | ConfirmMemory
     | RemoveDue
     | Compact

@@ -137,6 +137,7 @@ class Reason(Enum):
     ALONE_NO_MEMBERS = "this server runs with --alone and can't have other members"
     ALONE_NO_LEADER = "this server runs with --alone: there is no other that could lead"
     ALONE_NO_COMPARISON = "this server runs with --alone: there is no other to compare it with"
+    NO_AUTHORITY = "only clusters that were made by init have join tokens; add servers to this one with members add"
     BAD_MEMBERS = "the members can't be read: {}"
     NO_CHECKPOINT = "this server has no digest of that checkpoint: run bin/fs verify again"
     DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run bin/fs verify again"

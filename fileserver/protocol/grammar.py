@@ -85,6 +85,7 @@ FLAGS_PREFIX: Final = ("flags", "<flags>")
 """Sets memcached's flags, so that bin/fs can copy and restore files."""
 TLS_HANDSHAKE: Final = b"\x16\x03"
 """What a client sends first if it expects TLS, for example because of https in a URL."""
+_JOIN_BYTES_MAX: Final = 4096
 _ALL_SETTINGS_BYTES_MAX: Final = 16 << 20
 """The users and quotas of a backup: enough for 100,000 users."""
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
@@ -391,6 +392,9 @@ RULES: Final = {rule.word: rule for rule in (
          bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),
     Rule("members <index> <numbytes>", admin.ChangeMembers,
          members_index=VERSION, document=NUMBYTES, content_bytes_max=PIECE_BYTES),
+    Rule("invite <seconds>", admin.Invite, seconds=SECONDS),
+    Rule("revoke-invitations", commands.RevokeInvitations, once=True),
+    Rule("join <ticket> <numbytes>", admin.Join, ticket=WORD, document=NUMBYTES, content_bytes_max=_JOIN_BYTES_MAX),
     Rule("leader <id>", admin.MoveLeader, server_id=SERVER_ID),
     Rule("checkpoint <name>", commands.Checkpoint, name=CLIENT),
     Rule("compare <name> <digest>", admin.Compare, name=CLIENT, digest=WORD),

@@ -7,11 +7,11 @@ import os
 import random
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, closing
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 import attrs
 import trio
@@ -25,7 +25,7 @@ from fileserver.model.errors import Error
 from fileserver.server.audit_log import audit_log
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED
-from fileserver.server.backend.members import addresses_of
+from fileserver.server.backend.members import announcement_of
 from fileserver.server.backend.unavailability import redirect_to_successor
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
@@ -50,6 +50,7 @@ from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.resources.sealing import sealing_job_for
 from fileserver.server.service.access import AccessControl
+from fileserver.server.service.reader import Admit
 from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
@@ -66,6 +67,8 @@ from raftnode.node.trio_runtime import TrioRuntime, run_node
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.options import Options
 from statemachine.raft import Raft
+
+Tasks: TypeAlias = Sequence[Callable[[], Awaitable[None]]]
 
 HAND_OVER_SECONDS: Final = 1.0
 """How long a stopping leader waits for another server to take over."""
@@ -109,6 +112,7 @@ async def serve(
     build_id()  # Before anybody can update the checkout.
     started_at = trio.current_time()
     members = first_members(members_file.read(directory, config), config)
+    renewing = await trio.to_thread.run_sync(_renew_certificate, config, server_id)
     encryption = Encryption(config, server_id)
     runtime = TrioRuntime()
     async with stop_in_order() as stop_requested, AsyncExitStack() as stack:
@@ -133,6 +137,7 @@ async def serve(
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
         blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
         backend = ClusterBackend(config, node, store, blobs, runtime, _wall_us, certificates=encryption.status)
+        admit, admitting = _admissions(config, node, store, runtime)
         service = Service(
             backend,
             runtime.now_us,
@@ -142,6 +147,7 @@ async def serve(
             config=config,
             work_us=processor_us,
             free_bytes=lambda: backend.memory.free_bytes,
+            admit=admit,
         )
         listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 
@@ -171,10 +177,7 @@ async def serve(
             clients.serve,
             encryption,
         )
-        store.on_rules_changed = lambda: gateway.note_rules(
-            exist=bool(store.kept.rules.by_prefix or store.kept.rules.lifecycles)
-        )
-        store.on_rules_changed()
+        _report_rules(store, gateway)
 
         async with trio.open_nursery() as nursery:
             await nursery.start(run_node, node, transport)
@@ -182,10 +185,10 @@ async def serve(
             nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
             nursery.start_soon(stop_if_different, directory, backend.comparison)
             nursery.start_soon(stop_if_superseded, directory, transport, node, store)
-            nursery.start_soon(backend.memory.watch, store, blobs)
-            nursery.start_soon(backend.disk.watch, directory)
-            nursery.start_soon(backend.date_exchange.run, _log_event)
             for task in (
+                partial(backend.memory.watch, store, blobs),
+                partial(backend.disk.watch, directory),
+                partial(backend.date_exchange.run, _log_event),
                 *blobs.tasks(),
                 backend.watch,
                 Eraser(store, node, storage, runtime, _log_event).run,
@@ -195,6 +198,8 @@ async def serve(
                 *sealing_job_for(store, node, blobs, runtime, _blob_options(config).memory_bytes).tasks(),
                 gateway.run,
                 encryption.follow_files,
+                *renewing,
+                *admitting,
             ):
                 nursery.start_soon(task)
             await nursery.start(clients.run)  # Last: a server that replies accepts connections on all ports.
@@ -211,6 +216,37 @@ async def serve(
                 await gateway.ended.wait()
             nursery.cancel_scope.cancel()
             identity.record_cluster_id(directory, node.replica)
+
+
+def _renew_certificate(config: ClusterConfig, server_id: int) -> Tasks:
+    """Replace a certificate that has expired while the server was off, and return the tasks that keep it valid."""
+    if not config.authority_key:
+        return ()
+    from fileserver.server.certificates.renewal import Renewal  # noqa: PLC0415 - it takes time and memory
+
+    renewal = Renewal(config, server_id)
+    renewal.check()
+    return (renewal.run,)
+
+
+def _admissions(config: ClusterConfig, node: Node, store: Store, runtime: TrioRuntime) -> tuple[Admit | None, Tasks]:
+    """Return what makes and accepts join tokens, and its tasks."""
+    if not config.authority_key:
+        return None, ()
+    from fileserver.server.backend.admissions import AdmissionDesk  # noqa: PLC0415 - it takes time and memory
+
+    desk = AdmissionDesk(config, node, store, runtime)
+    return desk.answer, (desk.run,)
+
+
+def _report_rules(store: Store, gateway: GatewayProcess) -> None:
+    """Tell the gateway whether there are any rules, now and after each change."""
+
+    def report() -> None:
+        gateway.note_rules(exist=bool(store.kept.rules.by_prefix or store.kept.rules.lifecycles))
+
+    store.on_rules_changed = report
+    report()
 
 
 def _stop_for_client(directory: Path, stopped_by_client: trio.Event, stop_requested: trio.Event) -> None:
@@ -306,7 +342,7 @@ def _transport(
             cluster_id=identity.read_cluster_id(directory),
             members_index=members.index,
             members_hash=hash_members(members.configuration.electors),
-            addresses=addresses_of(config.server(server_id)),
+            addresses=announcement_of(config, server_id),
             supported_version=SUPPORTED.number,
             oldest_version=PREVIOUS,
         ),

@@ -13,6 +13,7 @@ from fileserver.model.files import Name
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.meter import Meter, Work, finish
+from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.bucket_table import BucketTable
 from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.clients import ClientTable
@@ -60,6 +61,7 @@ class State:
     multipart: MultipartTable = attrs.field(factory=MultipartTable, init=False, repr=False)
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)
+    admissions: Admissions = attrs.field(factory=Admissions, init=False, repr=False)
     buckets: BucketTable = attrs.field(factory=BucketTable, init=False, repr=False)
     locks: LockTable = attrs.field(factory=LockTable, init=False, repr=False)
     purges: Purges = attrs.field(factory=Purges, init=False, repr=False)

@@ -384,6 +384,8 @@ class Store(State):
             text += f" {self.unfinished_import}"
         if self.users:
             text += f" {self.users.last_credential} {self.users.digest}"
+        if any(self.admissions):
+            text += f" {self.admissions}"
         if self.buckets.by_prefix:
             text += f" {self.buckets.digest:x}"
         if self.locks.leases:

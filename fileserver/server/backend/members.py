@@ -12,12 +12,14 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 import attrs
 
-from fileserver.config import ConfigError, ServerConfig, parse_servers
+from fileserver.config import ClusterConfig, ConfigError, ServerConfig, parse_servers
 from statemachine.interface.configuration import Configuration
+
+_REPLACES: Final = "replaces"
 
 
 def as_member(server: ServerConfig) -> ServerConfig:
@@ -28,6 +30,32 @@ def as_member(server: ServerConfig) -> ServerConfig:
 def addresses_of(server: ServerConfig) -> str:
     """Return a server's addresses as the log and handshakes carry them."""
     return json.dumps({key: str(address) for key, address in as_member(server).addresses.items()})
+
+
+def announcement_of(config: ClusterConfig, server_id: int) -> str:
+    """Return what a server says about itself in handshakes: its addresses, and whether it wants a vote."""
+    addresses = addresses_of(config.server(server_id))
+    return json.dumps({**json.loads(addresses), _REPLACES: config.replaces}) if config.wants_vote else addresses
+
+
+class Announcement(NamedTuple):
+    """What a server says about itself."""
+
+    addresses: str
+    replaces: int | None
+    """The server whose vote it wants; 0 for a new vote, and None if it wants none."""
+
+
+@lru_cache(maxsize=100)
+def parse_announcement(text: str) -> Announcement | None:
+    """Read what `announcement_of` returns; None if it is something else, which must not get into the log."""
+    try:
+        fields = json.loads(text)
+        replaces = int(fields.pop(_REPLACES)) if _REPLACES in fields else None
+        _server(1, addresses := json.dumps(fields))
+    except (ConfigError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
+        return None
+    return Announcement(addresses, replaces)
 
 
 @lru_cache(maxsize=1000)

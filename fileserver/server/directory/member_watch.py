@@ -1,4 +1,4 @@
-"""What a running server knows of its cluster: record it, and keep the members' addresses up to date."""
+"""What a running server knows of its cluster: record it, correct addresses, and give new servers their votes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import attrs
 import trio
 
 from fileserver.config import ClusterConfig
-from fileserver.server.backend.members import as_member, members_of
+from fileserver.server.backend.members import Announcement, as_member, members_of, parse_announcement
 from fileserver.server.directory import identity, members_file, stop_reason
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.stop_reason import StopReason
@@ -43,6 +43,7 @@ async def watch_members(
 async def _follow_members(directory: Path, config: ClusterConfig, node: Node, transport: Transport) -> None:
     recorded: Configuration | None = None
     compared: Configuration | None = None
+    obstacle: str | None = None
     while True:
         present = node.raft.configuration
         if _was_removed_before(node, transport):
@@ -51,12 +52,17 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
             recorded = present
             members = Members(present, node.members_index)
             await trio.to_thread.run_sync(members_file.write, directory, members)
-        if present is not compared and node.raft.leader_id is not None:
+        # The configuration of `init` and `join` names only its own server.
+        if present is not compared and node.raft.leader_id is not None and not config.authority_key:
             compared = present
             if present.is_settled and (difference := difference_of(config, present)):
                 _log.warning("the configuration differs from the cluster", extra={"why": difference})
         if node.raft.is_leader and present.is_settled:
             correct_addresses(node, transport)
+        if node.raft.is_leader and present.learners and (why := give_votes(node, transport)) != obstacle:
+            obstacle = why
+            if why is not None:
+                _log.warning("a new server has to wait for its vote", extra={"why": why})
         await trio.sleep(LOOK_SECONDS)
 
 
@@ -85,7 +91,24 @@ def difference_of(config: ClusterConfig, present: Configuration) -> str:
 def correct_addresses(node: Node, transport: Transport) -> None:
     """Let the log have the addresses that connected servers say they have, if those differ."""
     present = node.raft.configuration
-    said = {member: text for member, text in transport.announced().items() if member in present.members}
+    said = {member: each.addresses for member, each in _announcements(transport).items() if member in present.members}
     addresses = {**present.addresses, **said}
     if addresses != present.addresses:
         node.change_members(attrs.evolve(present, addresses=addresses))
+
+
+def give_votes(node: Node, transport: Transport) -> str | None:
+    """Begin the change that a connected learner asks for; return why that isn't possible now, if so."""
+    present, announced = node.raft.configuration, _announcements(transport)
+    if present.outgoing or node.raft.configuration_index > node.raft.commit_index:
+        return None
+    learners = present.learners - present.wanted
+    for member in sorted(learners & announced.keys() - present.voters):
+        if (replaced := announced[member].replaces) is not None:
+            voters, others = present.wanted - {replaced} | {member}, learners - {replaced, member}
+            return node.change_members(Configuration(voters, others, addresses=present.addresses))
+    return None
+
+
+def _announcements(transport: Transport) -> dict[int, Announcement]:
+    return {member: each for member, text in transport.announced().items() if (each := parse_announcement(text))}

@@ -67,16 +67,21 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         replica.begin_new_cluster(index, members, int.from_bytes(filesystem.random_bytes(8), "little") & _ID_MAX | 1)
         store.skip_versions(date_us)
         _save_blobs(storage, recovered, {*filter(store.sealer.table.get, in_log)})
-        writer = storage.snapshots.create(index, term)
-        for chunk in replica.snapshot():
-            writer.append(chunk)
-        writer.commit()
-        storage.reset_to(index, term)
+        replace_log(storage, replica, term)
         last_term = recovered.stretches[-1].term if recovered.stretches else snapshot_term
         storage.save_clock(max(saved_time_us(recovered, last_term), replica.clock_us), term)
     finally:
         storage.close()
     return NewCluster(store.files, store.version, replica.cluster_id, Members(members, index))
+
+
+def replace_log(storage: Storage, replica: Replica, term: int) -> None:
+    """Save a snapshot of a replica, and let the log begin after it. Raises StorageError."""
+    writer = storage.snapshots.create(replica.applied_index, term)
+    for chunk in replica.snapshot():
+        writer.append(chunk)
+    writer.commit()
+    storage.reset_to(replica.applied_index, term)
 
 
 def _save_blobs(storage: Storage, recovered: Recovered, needed: Collection[BlobId]) -> None:

@@ -37,7 +37,7 @@ class Pruner:
 
     _store: Store
     _scheduler: Scheduler
-    _execute: Callable[[bytes], Awaitable[None]]
+    _execute: Callable[[bytes], Awaitable[object]]
     """Returns once a batch has been applied."""
     _sleep: Callable[[int], Awaitable[None]]
     _is_leader: Callable[[], bool]

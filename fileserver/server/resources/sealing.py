@@ -54,7 +54,7 @@ class SealingJob:
     """Runs on every server."""
 
     _store: Store
-    _execute: Callable[[bytes], Awaitable[None]]
+    _execute: Callable[[bytes], Awaitable[object]]
     """Returns once a batch has been applied."""
     _load: Callable[[Extent], Awaitable[list[bytes] | None]]
     _sleep: Callable[[int], Awaitable[None]]

@@ -26,6 +26,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     Result,
+    RevokeInvitations,
     SetBucket,
     SetKey,
     SetLifecycle,
@@ -172,6 +173,10 @@ class AccessControl:
         self._record("denied", caller, caller.author, request=title.encode(), name=name)
         return DENIED
 
+    def record(self, caller: Caller, event: str) -> None:
+        """Record an event without details."""
+        self._record(event, caller, caller.author)
+
     def audit(self, recipient: Recipient, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Record denied proposals, changes to users and rules, and the removal of kept versions."""
         for proposal, result in zip(proposals, results, strict=True):
@@ -191,6 +196,8 @@ class AccessControl:
                     self._record("key set" if command.content else "key removed", recipient, author, name=command.name)
                 elif isinstance(command, AddKey):
                     self._record("key added", recipient, author, name=command.name)
+                elif isinstance(command, RevokeInvitations):
+                    self._record("invitations revoked", recipient, author)
                 elif isinstance(command, SetRule):
                     limits = b"%d %d" % (command.age_us, command.versions)
                     state = RuleState(command.state).name.lower().encode()

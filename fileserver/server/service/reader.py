@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from itertools import accumulate, islice
-from typing import Final, assert_never
+from typing import Final, TypeAlias, assert_never
 
-from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, MoveLeader, Stop
+from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop
 from fileserver.model.answers import (
     DONE,
     Answer,
@@ -35,6 +36,7 @@ from fileserver.model.errors import (
     LEASE_LOST,
     NO_UPLOAD,
     NOT_FOUND,
+    Denied,
     Error,
     Gone,
     Invalid,
@@ -78,6 +80,8 @@ from fileserver.store.commands.lock_handlers import visible_claims
 from fileserver.store.queries.listings import find_version
 from fileserver.store.queries.past import Past
 
+Admit: TypeAlias = Callable[[Invite | Join], Status | Error]
+
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
 _LOCATED_MAX: Final = 5000
 """More than the largest file has whole blobs. Listing that many takes about 10 ms."""
@@ -86,8 +90,11 @@ _LOCATED_MAX: Final = 5000
 class Reader:
     """Answers the queries whose answer comes in one piece."""
 
-    def __init__(self, backend: Backend, access: AccessControl, links: LinkSigner, *, may_stop: bool) -> None:
-        """``may_stop`` says whether clients can stop the server."""
+    def __init__(
+        self, backend: Backend, access: AccessControl, links: LinkSigner, admit: Admit | None, *, may_stop: bool
+    ) -> None:
+        """``admit`` is None without the authority's key. ``may_stop`` says whether clients can stop the server."""
+        self._admit: Final = admit
         self._backend: Final = backend
         self._store: Final = backend.store
         self._past: Final = Past(backend.store)
@@ -155,6 +162,8 @@ class Reader:
                 return self._status
             case Stop() | ChangeMembers() | MoveLeader() | Compare():
                 return self._administer(caller, query) or DONE
+            case Invite() | Join():
+                return self._admission(caller, query)
             case _:
                 assert_never(query)
 
@@ -369,7 +378,20 @@ class Reader:
         rights = self._access.rights(caller)
         return Quotas([quota for quota in self._store.quotas if rights.readable(quota.prefix)])
 
-    def _administer(self, caller: Caller, request: AdminRequest) -> Error | None:
+    def _admission(self, caller: Caller, request: Invite | Join) -> Status | Error:
+        is_invitation = isinstance(request, Invite)
+        if is_invitation and not self._access.rights(caller).has_all:
+            return self._access.deny(caller, "invite")
+        if self._admit is None:
+            return Invalid(Reason.NO_AUTHORITY)
+        answer = self._admit(request)
+        if isinstance(answer, Status):
+            self._access.record(caller, "invitation made" if is_invitation else "server admitted")
+        elif isinstance(answer, Denied):
+            self._access.deny(caller, "join")
+        return answer
+
+    def _administer(self, caller: Caller, request: Stop | ChangeMembers | MoveLeader | Compare) -> Error | None:
         if isinstance(request, Stop) and not self.may_stop:
             return Invalid(Reason.MAY_NOT_STOP)
         if not self._access.rights(caller).has_all:

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from fileserver.config import ClusterConfig
-from fileserver.model.admin import AdminRequest, Compare, Stop
+from fileserver.model.admin import AdminRequest, Compare, Invite, Join, Stop
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import (
     BY_PREFIX_FILES_MAX,
@@ -50,7 +50,7 @@ from fileserver.server.service.caller import Caller
 from fileserver.server.service.links import LinkSigner
 from fileserver.server.service.listing_memory import ListingMemory
 from fileserver.server.service.metadata import metadata_bytes_in
-from fileserver.server.service.reader import Reader
+from fileserver.server.service.reader import Admit, Reader
 from fileserver.server.service.scheduler import (
     BUDGET_MAX,
     CHANGE_COST,
@@ -100,11 +100,13 @@ class Service:
         blob_bytes: int = BLOB_BYTES_MAX,
         work_us: Callable[[], int] | None = None,
         free_bytes: Callable[[], int | None] = lambda: None,
+        admit: Admit | None = None,
     ) -> None:
         """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server.
 
         Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces. ``config`` has the hosts for links.
         ``work_us`` is the scheduler's work clock, and ``free_bytes`` returns the free memory if that is known.
+        ``admit`` makes and accepts join tokens.
         """
         self.store: Final = backend.store
         """For reading only."""
@@ -119,7 +121,7 @@ class Service:
         self.is_restricted = False
         """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
         self._backend: Final = backend
-        self._reader: Final = Reader(backend, self.access, LinkSigner(backend, config), may_stop=may_stop)
+        self._reader: Final = Reader(backend, self.access, LinkSigner(backend, config), admit, may_stop=may_stop)
         self.streams: Final = Streams(backend, self.access, self.scheduler)
         self.answer: Final = self._reader.answer
         self.read: Final = self._reader.read
@@ -302,6 +304,8 @@ class Service:
             return None if query.name == OPERATOR else Barrier.SIGN_IN
         if not isinstance(query, AdminRequest):
             return Barrier.READ
+        if isinstance(query, Invite | Join):  # The store has to know of every revocation.
+            return Barrier.SIGN_IN
         is_forbidden = isinstance(query, Stop) and not self._reader.may_stop
         return None if is_forbidden or (is_operator(caller) and not isinstance(query, Compare)) else Barrier.ADMIN
 

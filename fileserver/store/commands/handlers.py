@@ -106,6 +106,14 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.SetKey() | commands.AddKey():
             users, key = changes.state_as(Role.ANYONE).users, parameters(command.content)
             users.set_key(changes.rights, command.name, key, replaces=isinstance(command, commands.SetKey))
+        case commands.RevokeInvitations():
+            state = changes.state_as(Role.OPERATOR)
+            state.admissions = state.admissions._replace(revocations=state.admissions.revocations + 1)
+        case commands.ReserveServerId():
+            state = changes.state_as(Role.ANYONE)
+            server_id = max(command.at_least, state.admissions.last_server_id + 1)
+            state.admissions = state.admissions._replace(last_server_id=server_id)
+            return server_id
         case commands.SetBucket():
             buckets = changes.state_as(Role.ADMIN, command.name).buckets
             changes.meter.charge(size_of(command.content))

@@ -37,6 +37,7 @@ from fileserver.store.formats.released import legacy
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import (
+    ADMISSIONS,
     ATTRIBUTE_COLUMNS,
     ATTRIBUTES,
     BLOBS,
@@ -84,6 +85,7 @@ from fileserver.store.formats.snapshot_chunks import (
     user_chunks,
 )
 from fileserver.store.state import State
+from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.date_table import DateTable
 from fileserver.store.tables.imports import Import
 from fileserver.store.tables.staging_table import StagedContent
@@ -119,6 +121,7 @@ class StoreSnapshot:
         self._multipart = state.multipart.copy_unsorted()
         self._clients = state.clients.copy()
         self._users = state.users.copy()
+        self._admissions = state.admissions
         self._lock_chunks = lock_chunks(state.locks)
         self._limits = state.table.limits()
         self._view = state.table.view((b"",), b"")
@@ -171,6 +174,8 @@ class StoreSnapshot:
         while some := list(islice(clients, CLIENTS_PER_CHUNK)):
             yield encode_clients(some)
         yield from user_chunks(self._users)
+        if any(self._admissions):
+            yield cbor2.dumps((ADMISSIONS, *self._admissions))
         yield from quota_chunks(self._limits)
         yield from self._lock_chunks
         current_versions: set[int] = set()
@@ -395,6 +400,10 @@ class StoreRestore:
     def _read_users(self, fields: list[Any]) -> None:
         load_users(self._state.users, fields)
 
+    def _read_admissions(self, fields: list[Any]) -> None:
+        require_numbers(*fields)
+        self._state.admissions = Admissions(*fields)
+
     def _read_quotas(self, fields: list[Any]) -> None:
         for prefix, bytes_max, files_max in fields:
             require_numbers(bytes_max, files_max)
@@ -502,6 +511,7 @@ class StoreRestore:
         PART: _read_part,
         CLIENTS: _read_clients,
         USERS: _read_users,
+        ADMISSIONS: _read_admissions,
         QUOTAS: _read_quotas,
         LEASES: _read_leases,
         CLAIMS: _read_claims,

@@ -37,6 +37,7 @@ Theory of operation
     ``ERASED``      the number of purges, and pairs of a server and how many it has erased; since cluster version 4
     ``TO_REWRITE``  the ids of blobs that have purged bytes between those of a file; since cluster version 4
     ``METER``       the new bytes of all commands, and how many of them are confirmed; since cluster version 4
+    ``ADMISSIONS``  how often join tokens were revoked, and the last id of a server that joined; since cluster version 4
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
@@ -101,6 +102,7 @@ ERASED: Final = 71
 TO_REWRITE: Final = 72
 ROPE_PART: Final = 64
 ATTRIBUTE_COLUMNS: Final = 75
+ADMISSIONS: Final = 90
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

@@ -104,6 +104,8 @@ REQUESTS = {
     b"remove-user": b"remove-user root",
     b"set-quota": b"set-quota 5 5",
     b"members": b"members 0 2\r\n{}\r\n",
+    b"invite": b"invite 60",
+    b"revoke-invitations": b"revoke-invitations",
     b"leader": b"leader 2",
     b"checkpoint": b"checkpoint now",
     b"compare": b"compare now 5",
@@ -179,6 +181,7 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 def test_the_requests_below_are_all_there_are() -> None:
     others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas", b"put-object"
     others += (*FOR_MOUNTS, b"find", b"check-lease", b"locks")  # test_file_locks.py has the last three.
+    others += (b"join",)  # It needs a token: see test_joining.py.
     others += (b"resume-lease",)  # See test_lock_table.py.
     assert {*REQUESTS, *FILE_CHANGES, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
