@@ -25,7 +25,9 @@ import trio
 from fileserver import __version__
 from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, ProgramGroup, fail
 from fileserver.cli.fileserver_check import EXIT_DAMAGED, check
+from fileserver.cli.fileserver_check_config import check_configuration
 from fileserver.cli.fileserver_recover import recover
+from fileserver.cli.fileserver_setup import init, join
 from fileserver.cli.joining import with_server
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import is_host
@@ -37,6 +39,7 @@ from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile, stop_reason
 from fileserver.server.exposure import SILENCE
 from fileserver.server.server import serve
+from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME
 from raftnode.eventloop.clock import WakingClock
 from raftnode.sessions.entries import BadEntry
 from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
@@ -64,7 +67,8 @@ log = logging.getLogger(__name__)
     "--dir",
     "directory",
     type=PathOption(path_type=Path, file_okay=False),
-    help="Keep the server's files in DIR/server-N, or in DIR if that is its name. Default: next to the configuration.",
+    help="The directory that init or join has prepared. With --config, keep the server's files in DIR/server-N, or in "
+    "DIR if that is its name. Default: next to the configuration.",
 )
 @click.option(
     "--listen",
@@ -73,6 +77,7 @@ log = logging.getLogger(__name__)
     "container. Default: the server's hosts there.",
 )
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")
+@click.option("--check-config", is_flag=True, help="Only check the configuration and the certificates.")
 @click.option("--alone", is_flag=True, help="Run a standalone server that keeps its files in memory only.")
 @click.option("--open", "is_open", is_flag=True, help="Don't warn if anybody on the network can use the files.")
 @click.option("--host", help=f"With --alone: address to listen on.  [default: {ALONE_AT.host}]")
@@ -85,6 +90,7 @@ def main(
     directory: Path | None,
     listen: str | None,
     log_to_stderr: bool,
+    check_config: bool,
     alone: bool,
     host: str | None,
     port: int | None,
@@ -92,11 +98,12 @@ def main(
 ) -> None:
     """Run one file server in the foreground.
 
-    With --config and --id it is a server of a cluster. It logs to server.log among its files, and also to standard
-    error if that is a terminal. With --alone it is a standalone server without an HTTP port, which loses its files when
-    it ends. It logs to standard error.
+    With --dir alone it is the server that init or join has prepared there. With --config and --id it is a server of a
+    cluster that was configured by hand. It logs to server.log among its files, and also to standard error if that is a
+    terminal. With --alone it is a standalone server without an HTTP port, which loses its files when it ends. It logs
+    to standard error.
 
-    The commands are for the files of a stopped server.
+    The commands check and recover are for the files of a stopped server.
     """
     if context.invoked_subcommand is not None:
         return
@@ -108,9 +115,16 @@ def main(
     if alone:
         if config_file is not None or server_id is not None or directory is not None or listen is not None:
             raise click.UsageError("--alone can't be combined with --config, --id, --dir or --listen")
+        if check_config:
+            raise click.UsageError("--alone has no configuration to check")
         run_alone(ALONE_AT.host if host is None else host, ALONE_AT.port if port is None else port)
+        return
+    if config_file is None and server_id is None and directory is not None:
+        config_file, server_id = prepared_server(directory)
+    if check_config and config_file is not None:
+        check_configuration(config_file, server_id)
     elif config_file is None or server_id is None:
-        raise click.UsageError("--config and --id are required, or --alone")
+        raise click.UsageError("--config and --id are required, or --dir after init or join, or --alone")
     elif listen is not None and not is_host(listen):
         raise click.UsageError(
             f"--listen: {listen!r} is not a host name or IP address; the configuration has the ports"
@@ -119,17 +133,40 @@ def main(
         raise click.UsageError("--host and --port require --alone; a cluster's addresses are in its configuration")
     else:
         place = server_directory(config_file, directory, server_id)
-        try:
-            config = load_with_server(config_file, server_id, place)
-        except (ConfigError, OSError) as error:
-            if place.is_dir():
-                with (
-                    suppress(OSError),
-                    server_log.configure(place / server_log.LOG_NAME, to_stderr=False, context={"server": server_id}),
-                ):
-                    log.error("can't serve", extra={"why": str(error)})
-            fail(str(error))
+        config = load_or_fail(config_file, server_id, place)
         run_member(config, server_id, place, listen, log_to_stderr=log_to_stderr or sys.stderr.isatty())
+
+
+def prepared_server(directory: Path) -> tuple[Path, int]:
+    """Return the configuration file and the id of the server that init or join has prepared, or end the program."""
+    config_file = directory / CONFIG_NAME
+    try:
+        if (directory / UNFINISHED_NAME).exists():
+            fail(f"init or join hasn't finished preparing {directory}: run that command again")
+        if not config_file.exists():
+            fail(f"{directory} has no {CONFIG_NAME}: prepare it with init or join, or add --config and --id")
+        servers = load_config(config_file).servers
+    except ConfigError as error:
+        fail(str(error))
+    except OSError as error:
+        fail(f"{directory}: {error.strerror or error}")
+    if len(servers) > 1:
+        raise click.UsageError(f"--config and --id are required, since {config_file} names several servers")
+    return config_file, servers[0].server_id
+
+
+def load_or_fail(config_file: Path, server_id: int, directory: Path) -> ClusterConfig:
+    """Return what `load_with_server` does. If that fails, say why in the server's log too, and end the program."""
+    try:
+        return load_with_server(config_file, server_id, directory)
+    except (ConfigError, OSError) as error:
+        if directory.is_dir():
+            with (
+                suppress(OSError),
+                server_log.configure(directory / server_log.LOG_NAME, to_stderr=False, context={"server": server_id}),
+            ):
+                log.error("can't serve", extra={"why": str(error)})
+        fail(str(error))
 
 
 def load_with_server(config_file: Path, server_id: int, directory: Path) -> ClusterConfig:
@@ -266,6 +303,8 @@ def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
     return error
 
 
+main.add_command(init)
+main.add_command(join)
 main.add_command(check)
 main.add_command(recover)
 

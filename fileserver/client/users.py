@@ -81,8 +81,8 @@ class AsyncUsers:
         has_token: bool = True,
     ) -> str:
         """Add a user and return the token, which can't be retrieved later. Without a token it needs a certificate."""
-        token = secrets.token_urlsafe(_TOKEN_BYTES) if has_token else ""
-        settings = [*_permissions(read, write, admin), _token_setting(token)]
+        token = random_token() if has_token else ""
+        settings = [*_permissions(read, write, admin), token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=False)
@@ -105,8 +105,8 @@ class AsyncUsers:
 
     async def new_token(self, name: str) -> str:
         """Replace a user's token and return the new one. Clients that used the old one are signed out."""
-        token = secrets.token_urlsafe(_TOKEN_BYTES)
-        await self._set(name, [_token_setting(token)], exists=True)
+        token = random_token()
+        await self._set(name, [token_setting(token)], exists=True)
         return token
 
     async def new_key(self, name: str) -> str:
@@ -217,6 +217,11 @@ class Users:
         run(self._core.set_quota(prefix, bytes_max=bytes_max, files_max=files_max))
 
 
+def random_token() -> str:
+    """Return a new token."""
+    return secrets.token_urlsafe(_TOKEN_BYTES)
+
+
 def random_key() -> str:
     """Return a new secret key for S3."""
     return secrets.token_hex(_KEY_BYTES)
@@ -237,7 +242,8 @@ def _checked(prefixes: Prefixes) -> Prefixes:
     return prefixes
 
 
-def _token_setting(token: str) -> bytes:
+def token_setting(token: str) -> bytes:
+    """Return the line of a user's settings that has the hash of a token."""
     salt = secrets.token_hex(16).encode()
     return b"%b %b %b" % (TOKEN, salt, hash_token(salt, token.encode())) if token else b"%b " % TOKEN
 

@@ -13,7 +13,7 @@ from raftnode.network.tls.certificates import UNTRUSTED, client_context, server_
 from raftnode.network.tls.files import CertificateError, TlsContents
 from raftnode.network.tls.names import certified_name
 
-_IGNORE_DATES: Final = 0x200000
+IGNORE_DATES: Final = 0x200000
 """``X509_V_FLAG_NO_CHECK_TIME``, which the :mod:`ssl` module has no name for."""
 _BAD_SIGNATURE: Final = 7
 _WRONG_PURPOSE: Final = 26
@@ -81,7 +81,7 @@ def try_certificate(contents: TlsContents, host: str | None) -> Trial:
             failures[Check.AUTHORITY] = _untrusted(contents, error)
     try:
         demanding = server_context(contents, ssl.CERT_REQUIRED)
-        demanding.verify_flags |= _IGNORE_DATES
+        demanding.verify_flags |= IGNORE_DATES
         if trusting is pinning:
             trust(demanding, contents.cert)
         client = client_context(contents)
@@ -99,7 +99,7 @@ def try_certificate(contents: TlsContents, host: str | None) -> Trial:
         failures[Check.HOST] = CertificateError("cert", why)
     try:
         trusting.check_hostname = False
-        trusting.verify_flags &= ~ssl.VerifyFlags(_IGNORE_DATES)
+        trusting.verify_flags &= ~ssl.VerifyFlags(IGNORE_DATES)
         _handshake(trusting, server)
     except ssl.SSLError as error:
         why = f"{cert} or one of its authorities isn't valid at this time: {_why(error)}"
@@ -114,7 +114,7 @@ def _verifier(pem: str) -> ssl.SSLContext:
     """Return a client's context that trusts these certificates, and ignores names and dates."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | _IGNORE_DATES
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | IGNORE_DATES
     trust(context, pem)
     return context
 

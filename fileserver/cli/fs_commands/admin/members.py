@@ -16,6 +16,7 @@ from fileserver.cli.fs_commands.admin.delegation import client_with, valid_every
 from fileserver.cli.fs_commands.connection import administrator, connected, status_of
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.units import WholeDuration
 from fileserver.client import (
     BadRequestError,
     Client,
@@ -24,9 +25,14 @@ from fileserver.client import (
     OutcomeUnknownError,
     VersionError,
 )
+from fileserver.client.session import expect, run
 from fileserver.config import Address, ConfigError, ServerConfig, parse_servers, server_at
 from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
+from fileserver.model.admin import Invite
+from fileserver.model.answers import Status
+from fileserver.model.commands import Proposal, RevokeInvitations
+from fileserver.model.join_tokens import VALID_SECONDS, VALID_SECONDS_MAX
 
 POLL_SECONDS: Final = 0.1
 _MIB: Final = 1 << 20
@@ -152,6 +158,30 @@ def replace(context: click.Context, pairs: Sequence[str]) -> None:
             group[new_id] = _new_server(new_id, address, servers)
 
     _change(context, edit)
+
+
+@members.command()
+@click.option(
+    "--expires",
+    "seconds",
+    type=WholeDuration(1, VALID_SECONDS_MAX),
+    default=VALID_SECONDS,
+    help="How long the token is valid, such as 10m or 2d.  [default: 1h]",
+)
+@click.option("--revoke", is_flag=True, help="Make no token, but revoke all that were made so far.")
+@click.pass_context
+def invite(context: click.Context, seconds: int, revoke: bool) -> None:
+    """Print a token with which new machines can join: bin/fileserver join TOKEN.
+
+    Whoever has the token can get all files, so keep it secret. It is only for clusters that were made by init.
+    """
+    administrator(context)
+    with connected(context) as client:
+        if revoke:
+            run(client.session.call(Proposal((RevokeInvitations(),))))
+            click.echo("all join tokens are revoked", err=True)
+        else:
+            print(expect(Status, run(client.session.call(Invite(seconds)))).values["token"])
 
 
 def _parse_pairs(words: Sequence[str]) -> list[tuple[int, Address]]:

@@ -1,0 +1,220 @@
+"""``bin/fileserver init`` and ``join``: prepare the servers of a cluster with TLS and users.
+
+A running server imports this module too, so each command imports what only it needs.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from fileserver.cli.common import PathOption, explain, fail
+from fileserver.cli.units import WholeDuration
+from fileserver.client.authority import fingerprint
+from fileserver.client.options import read_token
+from fileserver.config import ClusterConfig, ConfigError
+from fileserver.config.addresses import DEFAULT_PORT, LAST_PORT, is_host
+from fileserver.config.cluster import (
+    CERTIFICATE_LIFETIME_SECONDS,
+    CERTIFICATE_LIFETIME_SECONDS_MAX,
+    CERTIFICATE_LIFETIME_SECONDS_MIN,
+)
+from fileserver.host.programs import as_typed
+from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, SERVICE_DIRECTORY
+from fileserver.model.join_tokens import JoinToken, pin_of
+from fileserver.setup.directory import SetupError, prepared
+from raftnode.network.tls.files import CertificateError
+from raftnode.storage.errors import StorageError
+
+TOKEN_VARIABLE: Final = "QUINTET_JOIN_TOKEN"
+
+
+def _check_listen(_context: click.Context, _option: click.Parameter, listen: str | None) -> str | None:
+    if listen is not None and not is_host(listen):
+        raise click.BadParameter(f"{listen!r} is not a host name or IP address")
+    return listen
+
+
+def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that say where the new server is."""
+    options: list[Callable[[Any], Any]] = [
+        click.option(
+            "--dir",
+            "directory",
+            type=PathOption(path_type=Path, file_okay=False),
+            default=SERVICE_DIRECTORY,
+            envvar=DIRECTORY_VARIABLE,
+            show_default=True,
+            help="Where to keep the configuration, the certificates and the files.",
+        ),
+        click.option(
+            "--host", help="The name or address by which others reach this machine. Default: its only address."
+        ),
+        click.option(
+            "--port",
+            type=click.IntRange(1, LAST_PORT),
+            help=f"The client port, from which the other ports follow.  [default: {DEFAULT_PORT}]",
+        ),
+        click.option(
+            "--listen",
+            metavar="HOST",
+            callback=_check_listen,
+            help="Where the server will listen, if --host isn't an address of this machine; '*' means everywhere.",
+        ),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@click.command()
+@_machine_options
+@click.option("--admin-token-file", metavar="FILE", help="Give the admin the token in this file, not a random one.")
+@click.option(
+    "--certificate-lifetime",
+    "lifetime_seconds",
+    type=WholeDuration(CERTIFICATE_LIFETIME_SECONDS_MIN, CERTIFICATE_LIFETIME_SECONDS_MAX),
+    default=CERTIFICATE_LIFETIME_SECONDS,
+    help="How long the servers' certificates are valid. They renew them by themselves.  [default: 90d]",
+)
+def init(
+    directory: Path,
+    host: str | None,
+    port: int | None,
+    listen: str | None,
+    admin_token_file: str | None,
+    lifetime_seconds: int,
+) -> None:
+    """Prepare the first server of a new cluster, with TLS and the user admin.
+
+    It prints the admin's token, which can't be shown again, and a token for join, which is valid for an hour. If the
+    directory is prepared already, nothing changes.
+    """
+    from fileserver.setup import addresses, founding  # noqa: PLC0415
+
+    with _explained(directory):
+        if config := prepared(directory):
+            if config.wants_vote:
+                raise SetupError(f"the server in {directory} has joined a cluster: choose another --dir for a new one")
+            _confirm_unchanged(config, host, port)
+        else:
+            admin_token = _admin_token(admin_token_file)
+            server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
+            config, join_token = founding.found(directory, server, listening, admin_token, lifetime_seconds)
+            print(f"admin token: {admin_token if admin_token_file is None else f'(in {admin_token_file})'}")
+            print(f"join token: {join_token.text()}")
+        login = (
+            f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"
+        )
+        print(f"on your own machine: {as_typed('bin/fs login')} {login}")
+    _start(config, listen)
+
+
+@click.command()
+@click.argument("token_words", nargs=-1, metavar="TOKEN")
+@click.option("--token-file", metavar="FILE", help=f"Read the token from this file. {TOKEN_VARIABLE} works too.")
+@_machine_options
+@click.option(
+    "--replace",
+    "replaces",
+    type=click.IntRange(1),
+    metavar="ID",
+    help="Take the place of this server, which leaves the cluster once the new one has caught up.",
+)
+def join(
+    token_words: tuple[str, ...],
+    token_file: str | None,
+    directory: Path,
+    host: str | None,
+    port: int | None,
+    listen: str | None,
+    replaces: int | None,
+) -> None:
+    """Prepare a further server of a cluster, with a token from init or from bin/fs members invite.
+
+    The server gets its vote once it runs and has caught up. If the directory is prepared already, nothing changes.
+    """
+    from fileserver.setup import addresses, joining  # noqa: PLC0415
+
+    with _explained(directory):
+        token = _join_token(token_words, token_file)
+        if config := prepared(directory):
+            if pin_of(_authority(config)) != token.pin:
+                raise SetupError(f"{directory} has a server of another cluster: move it away, or choose another --dir")
+            if replaces not in (None, config.replaces, config.servers[0].server_id):
+                how = as_typed(f"bin/fs members remove {replaces}")
+                raise SetupError(
+                    f"the server in {directory} has joined already, so it can't replace another: use {how}"
+                )
+            _confirm_unchanged(config, host, port)
+        else:
+            server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
+            config = joining.join(directory, server, listening, token, replaces or 0)
+            print(f"joined as server {config.servers[0].server_id} at {server.client}")
+    _start(config, listen)
+
+
+def _start(config: ClusterConfig, listen: str | None) -> None:
+    """Say how to start the server."""
+    options = ["--dir", str(config.directory), *(("--listen", listen) if listen else ())]
+    print(f"start the server with: {as_typed('bin/fileserver')} {shlex.join(options)}")
+
+
+@contextmanager
+def _explained(directory: Path) -> Iterator[None]:
+    """End the program with one line if the machine can't be prepared."""
+    try:
+        yield
+    except (SetupError, ConfigError, CertificateError, StorageError) as error:
+        fail(str(error).replace("members invite", as_typed("bin/fs members invite")))
+    except PermissionError as error:
+        fail(f"{explain(error)}; run this as root, or choose another --dir than {directory}")
+    except OSError as error:
+        fail(explain(error))
+
+
+def _confirm_unchanged(config: ClusterConfig, host: str | None, port: int | None) -> None:
+    """Say that a directory is prepared already, unless the command line asks for another address."""
+    (server,) = config.servers
+    if host not in (None, server.client.host) or port not in (None, server.client.port):
+        raise SetupError(
+            f"{config.directory} has server {server.server_id} at {server.client}: "
+            "choose another --dir, or change the addresses in its cluster.json to move that server"
+        )
+    print(f"{config.directory} is prepared already, for server {server.server_id} at {server.client}")
+
+
+def _authority(config: ClusterConfig) -> bytes:
+    from fileserver.server.certificates.authority import Authority  # noqa: PLC0415
+
+    return Authority.of(config, config.servers[0].server_id).der
+
+
+def _admin_token(file: str | None) -> str:
+    from fileserver.client.users import random_token  # noqa: PLC0415
+
+    try:
+        if not (token := random_token() if file is None else read_token(file)):
+            raise SetupError(f"--admin-token-file: {file} is empty")
+        return token
+    except ValueError as error:
+        raise SetupError(f"--admin-token-file: {error}") from error
+
+
+def _join_token(words: tuple[str, ...], file: str | None) -> JoinToken:
+    """Return the token from the command line, a file or the environment. Errors never quote it."""
+    if words and file is not None:
+        raise click.UsageError("pass either TOKEN or --token-file")
+    try:
+        text = read_token(file) if file is not None else "".join(words) or os.environ.get(TOKEN_VARIABLE)
+        if not text:
+            raise ValueError(f"the join token is missing from the command line, --token-file and {TOKEN_VARIABLE}")
+        return JoinToken.parse(text)
+    except ValueError as error:
+        raise SetupError(f"{error}; copy the one that init printed, or get a new one with members invite") from error

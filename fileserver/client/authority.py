@@ -1,0 +1,29 @@
+"""Learn a cluster's certificate authority from one of its servers, before anything secret is sent.
+
+Servers that ``init`` or ``join`` has prepared send the authority's certificate as the last of their chain. Anybody can
+send any certificate, so the caller has to compare its fingerprint, and then connect again with verification.
+"""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from hashlib import sha256
+from typing import Any
+
+
+def fingerprint(der: bytes) -> str:
+    """Return the text by which people compare a certificate."""
+    return f"sha256:{sha256(der).hexdigest()}"
+
+
+def fetch_authority(host: str, port: int, timeout: float) -> bytes:
+    """Return the last certificate of a server's chain, unverified and in DER. Raises OSError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    with socket.create_connection((host, port), timeout) as plain, context.wrap_socket(plain) as encrypted:
+        connection: Any = encrypted
+        # The public method came with Python 3.13.
+        chain = connection._sslobj.get_unverified_chain()  # noqa: SLF001
+    return ssl.PEM_cert_to_DER_cert(chain[-1].public_bytes())

@@ -1,0 +1,133 @@
+"""The directory that ``init`` or ``join`` prepares: complete or not at all.
+
+``cluster.json``
+    Names only this machine's server. The log has the other members.
+``ca.pem``, ``ca.key``
+    The cluster's authority.
+``server.pem``
+    The server's certificate and key (:mod:`fileserver.server.certificates.renewal`).
+``server-N/``
+    The server's data.
+``unfinished``
+    Only there while the others are written. No server starts beside it, so the next attempt can remove them.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from fileserver.config import ClusterConfig, ConfigError, load_config
+from fileserver.host.durable_file import write_durably
+from fileserver.server.directory import stop_reason
+from fileserver.server.directory.stop_reason import StopReason
+from raftnode.storage.filesystem import OsFileSystem
+
+CONFIG_NAME: Final = "cluster.json"
+AUTHORITY_NAME: Final = "ca.pem"
+AUTHORITY_KEY_NAME: Final = "ca.key"
+UNFINISHED_NAME: Final = "unfinished"
+TLS: Final = {"cert": "server.pem", "ca": AUTHORITY_NAME}
+_is_ours: Final = re.compile(r"(cluster|ca|server)\.(json|pem|key|tmp)|server-[0-9]+").fullmatch
+_is_harmless: Final = re.compile(r"lost\+found|\..*").fullmatch
+"""What a new file system or a new home directory contains."""
+
+
+class SetupError(Exception):
+    """The machine can't be prepared. The text is one line, with the cause and the fix."""
+
+
+def prepared(directory: Path) -> ClusterConfig | None:
+    """Return the configuration of a directory that is prepared already; None if there is nothing worth keeping.
+
+    Raises:
+        SetupError: the directory is used for something else, or its server was removed.
+        OSError: it can't be read.
+    """
+    if not directory.exists():
+        return None
+    names = sorted(path.name for path in directory.iterdir() if not _is_harmless(path.name))
+    if not names or UNFINISHED_NAME in names:
+        return None
+    try:
+        config = load_config(directory / CONFIG_NAME) if CONFIG_NAME in names else None
+    except ConfigError as error:
+        raise SetupError(f"{error}; correct the file, or choose another --dir") from error
+    if config is None or not config.authority_key or len(config.servers) != 1:
+        raise SetupError(f"{directory} is in use, since it has {names[0]}: move it away, or choose another --dir")
+    if stop_reason.read(data_directory(config)) is StopReason.LEFT_CLUSTER:
+        raise SetupError(f"the server in {directory} was removed from its cluster: move the directory away first")
+    return config
+
+
+def data_directory(config: ClusterConfig) -> Path:
+    """Return where the server of a prepared directory keeps its data."""
+    return config.directory / f"server-{config.servers[0].server_id}"
+
+
+@contextmanager
+def preparing(directory: Path) -> Iterator[None]:
+    """Lock an unused directory and mark it as unfinished. After an error, leave it as it was.
+
+    Raises:
+        SetupError: the directory is in use, or being prepared.
+        OSError: it can't be written.
+    """
+    filesystem = OsFileSystem()
+    with ExitStack() as lock, ExitStack() as undo:
+        for each in reversed([path for path in (directory, *directory.parents) if not path.exists()]):
+            each.mkdir(mode=0o700 if each == directory else 0o777, exist_ok=True)
+            undo.callback(_remove_if_empty, each)
+            filesystem.flush_directory(each.parent)
+        descriptor = os.open(directory, os.O_RDONLY)
+        lock.callback(os.close, descriptor)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            undo.pop_all()
+            raise SetupError(f"another init or join is preparing {directory}: wait for its end") from error
+        if prepared(directory) is not None:
+            raise SetupError(f"another init or join has just prepared {directory}: run this command again")
+        marker = directory / UNFINISHED_NAME
+        marker.touch()
+        undo.callback(marker.unlink)
+        undo.callback(_clear, directory)
+        filesystem.flush_directory(directory)
+        _clear(directory)
+        yield
+        filesystem.flush_directory(directory)
+        marker.unlink()
+        undo.pop_all()
+        filesystem.flush_directory(directory)
+
+
+def write_settings(config: ClusterConfig, authorities: str, authority_key: str) -> None:
+    """Write all files but the server's data, and make its empty directory. Raises OSError, CertificateError."""
+    from fileserver.server.certificates.renewal import renew_if_due  # noqa: PLC0415 - it takes time and memory
+
+    write_durably(config.directory / AUTHORITY_NAME, authorities)
+    write_durably(config.directory / AUTHORITY_KEY_NAME, authority_key, mode=0o600)
+    renew_if_due(config, config.servers[0].server_id, time.time())
+    write_durably(config.directory / CONFIG_NAME, config.to_json())
+    data_directory(config).mkdir(mode=0o700)
+
+
+def _clear(directory: Path) -> None:
+    for path in directory.iterdir():
+        if _is_ours(path.name):
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+
+
+def _remove_if_empty(directory: Path) -> None:
+    with suppress(OSError):
+        directory.rmdir()

@@ -1,0 +1,86 @@
+"""Prepare the first server of a cluster.
+
+Its data begins with a snapshot that has the admin. So the cluster is closed from its first instant, and no server has
+to be allowed to found a cluster from an empty directory.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from io import BytesIO
+from pathlib import Path
+from typing import Final
+
+from fileserver.client.users import token_setting
+from fileserver.config import ClusterConfig, ServerConfig
+from fileserver.config.cluster import DEFAULT_CLUSTER_NAME
+from fileserver.model.commands import Proposal, RemoveUser, ReserveServerId, SetUser
+from fileserver.model.join_tokens import VALID_SECONDS, JoinToken, Terms, pin_of
+from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author
+from fileserver.server.backend.machine import SUPPORTED, StoreMachine
+from fileserver.server.backend.members import configuration_of
+from fileserver.server.certificates.authority import LASTING, Authority
+from fileserver.server.directory import new_cluster
+from fileserver.server.directory.members_file import Members
+from fileserver.setup.directory import AUTHORITY_KEY_NAME, TLS, SetupError, data_directory, preparing, write_settings
+from fileserver.setup.peer_port import dialling_server
+from fileserver.store.formats.batches import encode_batch
+from fileserver.store.store import Store
+from raftnode.cluster_id import new_nonce
+from raftnode.sessions.replica import Replica
+from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.storage import Storage, StorageIdentity
+
+ADMIN_NAME: Final = "admin"
+
+
+def found(
+    directory: Path, server: ServerConfig, listening: ServerConfig, admin_token: str, lifetime_seconds: int
+) -> tuple[ClusterConfig, JoinToken]:
+    """Prepare a cluster of one server, and return its configuration and a token for further servers.
+
+    Raises:
+        SetupError: the directory is in use, or the machine is a member of a running cluster.
+        OSError, StorageError, CertificateError: the directory can't be written.
+    """
+    config = ClusterConfig(
+        cluster=DEFAULT_CLUSTER_NAME,
+        servers=(server,),
+        new_cluster=False,
+        tls=TLS,
+        authority_key=AUTHORITY_KEY_NAME,
+        certificate_lifetime_seconds=lifetime_seconds,
+        directory=directory,
+    )
+    with preparing(directory):
+        if host := dialling_server(listening.peer):
+            raise SetupError(
+                f"the server at {host} counts {server.client} as a member of its cluster: "
+                "use join with a token from members invite, or choose another --port for a second cluster"
+            )
+        authority = Authority.new(config.cluster, LASTING)
+        write_settings(config, *authority.pem)
+        _write_first_state(config, admin_token)
+    ticket = Terms(math.ceil(time.time()) + VALID_SECONDS, revocations=0).signed(authority.secret)
+    return config, JoinToken(pin_of(authority.der), ticket, (server.client,))
+
+
+def _write_first_state(config: ClusterConfig, admin_token: str) -> None:
+    (server,), directory, store = config.servers, data_directory(config), Store()
+    replica = Replica(StoreMachine(store), SUPPORTED.number)
+    replica.upgrade(SUPPORTED)
+    settings = b"%b \n%b" % (ADMIN, token_setting(admin_token))
+    commands = SetUser(ADMIN_NAME.encode(), settings, exists=False), RemoveUser(ANYONE), ReserveServerId(1)
+    proposals = [Proposal((each,), author=Author(OPERATOR, BY_SERVER)) for each in commands]
+    results = store.apply(0, 0, BytesIO(encode_batch(proposals, SUPPORTED.number)))
+    assert all(isinstance(each, int) for each in results), results
+    members = Members(configuration_of([server]), index=1)
+    replica.begin_new_cluster(members.index, members.configuration, new_nonce(random.Random(), time.time_ns() // 10**6))
+    storage, _ = Storage.open(directory, StorageIdentity(config.cluster, server.server_id), OsFileSystem())
+    try:
+        new_cluster.replace_log(storage, replica, term=1)
+    finally:
+        storage.close()
+    new_cluster.record(directory, new_cluster.NewCluster(store.files, store.version, replica.cluster_id, members))

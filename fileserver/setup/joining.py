@@ -1,0 +1,144 @@
+"""Prepare a further server of a cluster (:mod:`fileserver.server.backend.admissions` is the other side).
+
+Whatever can fail on this machine is tried before the cluster is asked, so that a failure leaves no member behind.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+import socket
+import ssl
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from fileserver.client import BadRequestError, Client, ClientError
+from fileserver.client.authority import fetch_authority
+from fileserver.client.session import expect, run
+from fileserver.config import Address, ClusterConfig, ServerConfig, parse_config
+from fileserver.model.admin import Join
+from fileserver.model.answers import Status
+from fileserver.model.join_tokens import JoinToken, pin_of
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.server.backend.members import parse_document
+from fileserver.server.directory import identity, members_file
+from fileserver.server.directory.members_file import Members
+from fileserver.setup.directory import AUTHORITY_KEY_NAME, TLS, SetupError, data_directory, preparing, write_settings
+from fileserver.setup.peer_port import answering
+from raftnode.network.tls.certificates import explain
+from raftnode.network.tls.trial import IGNORE_DATES
+
+CONNECT_SECONDS: Final = 5.0
+TIMEOUT_SECONDS: Final = 40.0
+_NONCE_BYTES: Final = 16
+
+
+def join(
+    directory: Path, server: ServerConfig, listening: ServerConfig, token: JoinToken, replaces: int
+) -> ClusterConfig:
+    """Make this machine a member without a vote, and return its configuration.
+
+    Raises:
+        SetupError: the directory is in use, or the cluster can't be reached or refuses.
+        OSError, StorageError, CertificateError: the directory can't be written.
+    """
+    with preparing(directory):
+        welcome = _ask(server, listening, token, replaces)
+        theirs = parse_config(welcome["configuration"])
+        config = attrs.evolve(
+            theirs,
+            servers=(attrs.evolve(server, server_id=welcome["id"]),),
+            new_cluster=False,
+            tls=_without_files(theirs.tls) | TLS,
+            authority_key=AUTHORITY_KEY_NAME,
+            wants_vote=True,
+            replaces=0 if replaces == welcome["id"] else replaces,
+            directory=directory,
+        )
+        write_settings(config, welcome["authorities"], welcome["authority_key"])
+        identity.write_cluster_id(data_directory(config), welcome["cluster_id"])
+        members_file.write(
+            data_directory(config), Members(parse_document(welcome["members"]), welcome["members_index"])
+        )
+    return config
+
+
+def _without_files(tls: Mapping[str, Any]) -> dict[str, Any]:
+    """Return another server's TLS settings, such as who needs a certificate, without the paths on its machine."""
+    kept = {key: value for key, value in tls.items() if key not in {"cert", "key", "ca"}}
+    return {key: _without_files(value) if isinstance(value, dict) else value for key, value in kept.items()}
+
+
+def _ask(server: ServerConfig, listening: ServerConfig, token: JoinToken, replaces: int) -> Mapping[str, Any]:
+    servers, context = _verified(token)
+    nonce = secrets.token_bytes(_NONCE_BYTES)
+    try:
+        with Client(servers, timeout_seconds=TIMEOUT_SECONDS, tls=context) as client:
+            _check_peer_ports(client.status(), server)
+            document = {
+                "client": str(server.client),
+                "nonce": nonce.hex(),
+                "replaces": replaces,
+                "clock": int(time.time()),
+                "supported_version": SUPPORTED_VERSION,
+            }
+            with answering(listening.peer, nonce):
+                request = Join(token.ticket.hex().encode(), json.dumps(document).encode())
+                return expect(Status, run(client.session.call(request))).values
+    except BadRequestError as error:
+        raise SetupError(str(error)) from error
+    except ClientError as error:
+        raise SetupError(f"the cluster didn't admit this machine: {error}; start most of its servers") from error
+
+
+def _verified(token: JoinToken) -> tuple[list[Address], ssl.SSLContext]:
+    """Return the servers that show the token's authority, and a context that trusts only that one."""
+
+    def ask(server: Address) -> bytes | str:
+        try:
+            authority = fetch_authority(server.host, server.port, CONNECT_SECONDS)
+        except OSError as error:
+            return f"{server}: {explain(error)}"
+        return authority if pin_of(authority) == token.pin else f"{server}: it belongs to another cluster"
+
+    with ThreadPoolExecutor(len(token.servers)) as threads:
+        answers = dict(zip(token.servers, threads.map(ask, token.servers), strict=True))
+    authorities = {server: answer for server, answer in answers.items() if isinstance(answer, bytes)}
+    if not authorities:
+        raise SetupError(
+            f"no server of the token can be used ({'; '.join(map(str, answers.values()))}): "
+            "start it, let its port through the firewall, or get a new token with members invite"
+        )
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=next(iter(authorities.values())))
+    context.verify_flags |= IGNORE_DATES  # This machine's clock may be wrong, and the leader says by how much.
+    return [*authorities], context
+
+
+def _check_peer_ports(status: Mapping[str, Any], own: ServerConfig) -> None:
+    """Check that each server whose client port accepts a connection does so on its peer port too."""
+
+    def why_blocked(member: Mapping[str, Any]) -> str | None:
+        client, peer = Address.parse(member["client"]), Address.parse(member["peer"])
+        if client != own.client and not _why_closed(client) and (why := _why_closed(peer)):
+            return (
+                f"this machine can't reach server {member['id']} at {peer} ({why}): let that port through the firewall"
+            )
+        return None
+
+    with ThreadPoolExecutor(len(status["servers"])) as threads:
+        if why := next(filter(None, threads.map(why_blocked, status["servers"])), None):
+            raise SetupError(why)
+
+
+def _why_closed(address: Address) -> str | None:
+    try:
+        socket.create_connection((address.host, address.port), CONNECT_SECONDS).close()
+    except OSError as error:
+        return error.strerror or str(error)
+    return None

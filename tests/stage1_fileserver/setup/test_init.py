@@ -1,0 +1,147 @@
+"""``bin/fileserver init`` and ``--check-config``, without a running server."""
+
+import errno
+import fcntl
+import os
+import shutil
+import ssl
+import subprocess
+import sys
+from hashlib import sha256
+
+import pytest
+
+from fileserver.setup import founding
+from tests.support.prepared_servers import Site
+from tests.support.programs import invoke, one_line
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    monkeypatch.setattr("fileserver.setup.peer_port.DIAL_SECONDS", 0)
+    with Site(tmp_path) as site:
+        yield site
+
+
+@pytest.fixture
+def machine(site):
+    return site.machines[0]
+
+
+def contents(directory):
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def test_what_init_prints_and_writes(machine):
+    machine.directory.mkdir(mode=0o755)
+    (machine.directory / "lost+found").mkdir()
+    admin, join, login, start = machine.prepare("init").stdout.decode().splitlines()
+    pin = sha256(ssl.PEM_cert_to_DER_cert((machine.directory / "ca.pem").read_text())).hexdigest()
+    assert login.endswith(f"bin/fs login {machine.address} --user admin --fingerprint sha256:{pin}")
+    assert start.endswith(f"bin/fileserver --dir {machine.directory}")
+    assert {(machine.directory / name).stat().st_mode & 0o077 for name in ("ca.key", "server.pem", "server-1")} == {0}
+    for label, line in (("admin token: ", admin), ("join token: ", join)):
+        assert line.startswith(label)
+        assert not any(line.removeprefix(label).encode() in each for each in contents(machine.directory).values())
+    assert invoke("fileserver", "check", machine.directory).returncode == 0
+
+
+def test_running_it_again_changes_nothing(site, machine):
+    site.found()
+    before = contents(machine.directory)
+    again = machine.prepare("init")
+    assert (again.returncode, b"token" in again.stdout) == (0, False)
+    assert machine.prepare("join", site.join_token).returncode == 0
+    assert f"has server 1 at {machine.address}" in one_line(machine.prepare("init", "--port", "1234"))
+    other = site.machines[1].prepare("init").stdout.decode().splitlines()[1].split()[-1]
+    assert "has a server of another cluster" in one_line(machine.prepare("join", other))
+    assert contents(machine.directory) == before
+
+
+@pytest.mark.parametrize("name", ["server-2", "cluster.json", "ca.key", "holiday.jpg"])
+def test_a_used_directory_stays_as_it_is(machine, name):
+    machine.directory.mkdir()
+    (machine.directory / name).write_text("1 127.0.0.1 8080")
+    assert f"is in use, since it has {name}: move it away" in one_line(machine.prepare("init"))
+    assert contents(machine.directory) == {machine.directory / name: b"1 127.0.0.1 8080"}
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [
+        (("--host", "0.0.0.0"), "isn't a name or address that other machines can use"),
+        (("--host", "10.0.0.1:8080"), "--port has the port"),
+        (("--host", "192.0.2.1"), "choose another --port or --host, or add --listen '*' behind a NAT"),
+        (("--port", "65000"), "choose one up to 64535"),
+        (("--admin-token-file", "/dev/null"), "--admin-token-file"),
+    ],
+)
+def test_mistakes(machine, options, why):
+    done = machine.prepare("init", *options)
+    assert (done.returncode, machine.directory.exists()) == (2, False)
+    assert why in one_line(done)
+
+
+def test_a_full_disk_leaves_nothing(machine, monkeypatch):
+    def full(*_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(founding.new_cluster, "record", full)
+    assert "No space left" in one_line(machine.prepare("init", "--dir", machine.directory / "deeper"))
+    assert not machine.directory.exists()
+
+
+def test_no_server_starts_after_a_crash_until_init_has_run_again(site, machine):
+    site.found()
+    (machine.directory / "unfinished").touch()
+    assert "run that command again" in one_line(invoke("fileserver", "--dir", machine.directory))
+    assert b"admin token" in machine.prepare("init").stdout
+    assert (machine.directory / "ca.pem").read_bytes() != site.tls.ca.read_bytes()
+
+
+def test_two_at_once(machine):
+    machine.directory.mkdir()
+    descriptor = os.open(machine.directory, os.O_RDONLY)
+    fcntl.flock(descriptor, fcntl.LOCK_EX)
+    assert "another init or join is preparing" in one_line(machine.prepare("init"))
+    os.close(descriptor)
+
+
+def test_a_directory_that_was_never_prepared(tmp_path):
+    assert "prepare it with init or join" in one_line(invoke("fileserver", "--dir", tmp_path))
+    assert not any(tmp_path.iterdir())
+
+
+def test_check_config(site, machine):
+    def check():
+        return invoke("fileserver", "--dir", machine.directory, "--check-config")
+
+    site.found().configure(http_hosts=["files.example.com"])
+    before = contents(machine.directory)
+    assert check().stdout.decode() == f"{machine.directory / 'cluster.json'} is valid\n"
+    assert contents(machine.directory) == before
+
+    tls = {"cert": "server.pem", "ca": "ca.pem"}
+    machine.configure(tls=tls | {"http": {"cert": "web.pem"}})
+    assert "tls.http.cert" in one_line(check())
+    shutil.copy(machine.directory / "server.pem", machine.directory / "web.pem")
+    assert check().returncode == 0
+    machine.configure(tls=tls | {"key": "server.key"})
+    assert 'authority_key: needs "tls" for the peer port, without "key"' in one_line(check())
+    machine.configure(tls=tls, authority_key="server.pem")
+    assert "isn't the key of a certificate" in one_line(check())
+    machine.configure(audit_logs=True)
+    assert (check().returncode, "audit_logs" in one_line(check())) == (2, True)
+
+
+def test_check_config_without_an_id(tmp_path):
+    (tmp_path / "servers").write_text("1 127.0.0.1 8080\n2 127.0.0.1 8081\n")
+    assert invoke("fileserver", "--config", tmp_path / "servers", "--check-config").returncode == 0
+    assert [path.name for path in tmp_path.iterdir()] == ["servers"]
+
+
+@pytest.mark.usefixtures("new_processes")
+def test_clients_and_plain_servers_do_not_import_cryptography():
+    modules = "client testing cli.fs cli.fileserver cli.fs_commands.admin.members"
+    code = "".join(f"import fileserver.{each}; " for each in modules.split()) + "import sys; print(*sys.modules)"
+    assert "cryptography" not in subprocess.check_output([sys.executable, "-c", code], text=True).split()
