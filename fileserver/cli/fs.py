@@ -318,24 +318,28 @@ def touch(context: click.Context, name: str, seconds: int) -> None:
 
 @main.command(cls=click.Command)
 @click.option("--json", "as_json", is_flag=True, help="Print the whole status of one server as JSON.")
+@click.option("--disk", "with_disk", is_flag=True, help="Also measure what takes the space in each server's directory.")
 @click.pass_context
-def status(context: click.Context, as_json: bool) -> None:
+def status(context: click.Context, as_json: bool, with_disk: bool) -> None:
     """Show the status and the problems of each server.
 
     It is enough to name one server, which knows the addresses of the others. A narrow terminal shows fewer columns.
 
     The exit status is 0 if any server answers, and 4 if none does.
     """
+    from fileserver.cli.fs_commands.admin import disk_table, status_table  # noqa: PLC0415 - few commands need them
+
+    timeout = context.obj["timeout"]
     if as_json:
         with connected(context) as client:
-            print(json.dumps(client.status(), indent=1))
+            found = client.status()
+            print(json.dumps(disk_table.with_directory(client, found, timeout) if with_disk else found, indent=1))
         return
     from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
 
-    from fileserver.cli.fs_commands.admin import status_table  # noqa: PLC0415 - likewise
-
     is_guess = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
-    rows = status_table.ask_all(context.obj["servers"], is_guess=is_guess, tls=tls_for(context, context.obj["servers"]))
+    tls = tls_for(context, context.obj["servers"])
+    rows = status_table.ask_all(context.obj["servers"], is_guess=is_guess, tls=tls)
 
     class TableOutput(Console):
         def on_broken_pipe(self) -> None:
@@ -348,6 +352,8 @@ def status(context: click.Context, as_json: bool) -> None:
         output.print(line, soft_wrap=True)
     if not any(row.answers for row in rows):
         sys.exit(EXIT_STATUS[library.NotAppliedError])
+    if with_disk:
+        print("", *disk_table.disk_table(rows, tls, timeout), sep="\n")
 
 
 if __name__ == "__main__":

@@ -54,6 +54,8 @@ class ClusterConfig:
     """Whether memcached's clients may delete all files at once."""
     audit_log: bool = False
     """Whether the servers record sign-ins, refused requests and changes to users."""
+    metric_names: bool = attrs.field(default=False, kw_only=True)
+    """Whether the metrics, which everybody can read, name users and the prefixes of quotas and rules."""
     connections_per_address: int = 0
     """How many client connections each server accepts from one other machine; 0 for any number."""
     http_hosts: tuple[str, ...] = ()
@@ -138,6 +140,7 @@ class ClusterConfig:
             "request_progress_timeout": self.request_progress_timeout_us / 1_000_000,
             **({} if self.new_cluster else {"new_cluster": False}),  # Release 0.2.0 refuses the key.
             **({} if self.content_memory_bytes is None else {"content_memory_bytes": self.content_memory_bytes}),
+            **({"metric_names": True} if self.metric_names else {}),  # Release 0.4.0 refuses the key.
             **({"tls": self.tls} if self.tls else {}),
             **({"wants_vote": True} if self.wants_vote else {}),
             **({"replaces": self.replaces} if self.replaces else {}),

@@ -41,7 +41,7 @@ _DAY_SECONDS: Final = 86_400
 _EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
 _EXPIRING_SHARE: Final = 1 / 4
 _MIB: Final = 1 << 20
-_MAKE_ROOM: Final = "Delete files or purge kept versions, or enlarge the disk."
+_MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
 _CATCH_UP: Final = "Wait. If it doesn't catch up, compare its disk, processor and network with those of the others."
 
 
@@ -127,7 +127,10 @@ def _room(status: Status, server: str) -> _Found:
         advice = "Reads and deletes still work. Make room on the full disks, and changes resume by themselves."
         yield "read_only", "the cluster refuses changes, because disks are full", advice
     if status.get("disk_full"):
-        yield "disk_full", f"the disk of {server} is full", _MAKE_ROOM
+        kept_bytes = status.get("space", {}).get("kept_bytes", 0)
+        cause = f", and kept versions take more than the files ({math.ceil(kept_bytes / _MIB):,} MiB)"
+        is_cause = kept_bytes > max(status.get("bytes", 0), _MIB)
+        yield "disk_full", f"the disk of {server} is full{cause if is_cause else ''}", _MAKE_ROOM
     if status.get("memory_full"):
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
         yield "memory_full", message, "Delete small files or purge kept versions, or give the server more memory."

@@ -182,6 +182,9 @@ class ListQuotas:
 class GetStatus:
     """Ask for the server's `Status`."""
 
+    with_directory: bool = False
+    """Whether to add what takes the space in the server's directory, and to measure that again."""
+
 
 # Streams, whose answers come in pages
 

@@ -209,6 +209,10 @@ class AloneBackend:
         }
         return with_problems(status)
 
+    def directory_status(self) -> Mapping[str, object]:
+        """Return nothing, since the files are only in memory."""
+        return {}
+
 
 async def _sleep(pause_us: int) -> None:
     await trio.sleep(pause_us / MICROSECONDS)

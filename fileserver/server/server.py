@@ -173,7 +173,7 @@ async def serve(
             {port: listeners[port] for port in ("http", "s3")},
             directory,
             backend.status,
-            Metrics(backend, node, storage, transport, clients, encryption, node.raft.current_term).text,
+            Metrics(config, backend, node, storage, transport, clients, encryption, node.raft.current_term).text,
             clients.serve,
             encryption,
         )
@@ -191,6 +191,7 @@ async def serve(
                 partial(backend.date_exchange.run, _log_event),
                 *blobs.tasks(),
                 backend.watch,
+                partial(backend.survey.run, store, directory),
                 Eraser(store, node, storage, runtime, _log_event).run,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
                 pruner_for(service, node, runtime, backend.date).run,

@@ -104,6 +104,9 @@ class ManualBackend:
         self.status_calls += 1
         return {"id": 1}
 
+    def directory_status(self) -> Mapping[str, object]:
+        return {}
+
     # What tests do with it
 
     @property

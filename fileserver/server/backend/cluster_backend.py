@@ -28,6 +28,7 @@ from fileserver.server.backend.status import status_of, usage_of
 from fileserver.server.backend.unavailability import redirect_to_leader, upgrade_needed
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.resources.cluster_date import ClusterDate
+from fileserver.server.resources.directory_survey import DirectorySurvey
 from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.service.answer_times import AnswerTimes
@@ -49,6 +50,8 @@ CHECK_US: Final = 250_000
 STATUS_TIMEOUT_US: Final = 250_000
 """How long the status waits for a recent state before it reports the current one."""
 OPTIONAL_BARRIER_TIMEOUT_US: Final = 1_000_000
+SURVEY_SHARE: Final = 0.1
+"""Anybody can ask for the status, so surveys of the directory get at most this share of the time."""
 
 
 class ClusterBackend:
@@ -78,6 +81,7 @@ class ClusterBackend:
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
         self.disk: Final = DiskUsage()
+        self.survey: Final = DirectorySurvey()
         self.comparison: Final = Comparison(store, blobs, node, runtime)
         self._config: Final = config
         self._certificates: Final = certificates
@@ -298,3 +302,7 @@ class ClusterBackend:
         status = status_of(self._config, self._node, self.store, self.blobs, self.clock_us(), self.memory, usage)
         more = {"checkpoint": self.comparison.status(), "certificates": self._certificates()}
         return with_problems({**status, **self.date.status(), **more})
+
+    def directory_status(self) -> Mapping[str, object]:
+        """Return the last survey of the directory, and ask for another."""
+        return {"directory": self.survey.ask(SURVEY_SHARE)}

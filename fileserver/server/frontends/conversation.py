@@ -175,6 +175,8 @@ class Conversation(Generic[RequestT]):
     def _propose_staging(self, staging: Staging, proposal: Proposal) -> None:
         """Execute the proposal that the staging was opened for, as a group of its own."""
         self.input.staging, self._in_flight = staging if staging.is_reusable else None, 1
+        if self.author is not None and self.author.credential:
+            self._service.access.counts.changes[self.author.name] += 1
         staging.propose(proposal)
 
     def note_back_pressure(self) -> None:

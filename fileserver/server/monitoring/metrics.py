@@ -23,6 +23,7 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from fileserver import __version__
+from fileserver.config import ClusterConfig
 from fileserver.host.exposition import add_histogram, text_of
 from fileserver.host.probes import why_unhealthy
 from fileserver.host.tls import Encryption
@@ -30,6 +31,7 @@ from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
 from fileserver.model.problems import SEVERITIES, problems_of
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.frontends.client_loop import ClientLoop
+from fileserver.server.monitoring.usage_metrics import usage_metrics
 from fileserver.server.service.answer_times import AnswerTimes
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
@@ -78,6 +80,8 @@ CONTENT_HELP: Final = {
     "damaged_files": "Files of large content that are damaged or missing, and haven't been repaired yet.",
 }
 """Help texts of the numbers in the status's ``content``."""
+SURVEY_SHARE: Final = 0.01
+"""Scrapes never end, so their surveys of the directory get only this share of the time."""
 _gauge: Final = GaugeMetricFamily
 FAILURES_HELP: Final = "Requests that got no result, by what is known about them."
 
@@ -86,6 +90,7 @@ FAILURES_HELP: Final = "Requests that got no result, by what is known about them
 class Metrics(Collector):
     """Collects the numbers of a running server."""
 
+    _config: ClusterConfig
     _backend: ClusterBackend
     _node: Node
     _storage: Storage
@@ -111,6 +116,9 @@ class Metrics(Collector):
         yield from self._client_metrics()
         yield from self._certificate_metrics()
         yield from self._space_metrics()
+        yield self._directory_metric()
+        counts = self._clients.service.access.counts
+        yield from usage_metrics(self._backend.store, counts, with_names=self._config.metric_names)
         yield from self._content_metrics(status["content"])
         yield from self._process.collect()
 
@@ -172,6 +180,14 @@ class Metrics(Collector):
         ):
             if size_bytes is not None:
                 yield _gauge(name, what, size_bytes)
+
+    def _directory_metric(self) -> Metric:
+        meaning = "What takes the space in this server's directory. It is measured after a scrape, for the next ones."
+        metric = GaugeMetricFamily("quintet_directory_bytes", meaning, labels=["part"])
+        survey: Mapping[str, Any] = self._backend.survey.ask(SURVEY_SHARE) or {}
+        for part, size_bytes in survey.get("bytes", {}).items():
+            metric.add_metric([part], size_bytes)
+        return metric
 
     def _content_metrics(self, content: Mapping[str, int]) -> Iterator[Metric]:
         blobs = self._backend.blobs

@@ -40,6 +40,7 @@ from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import SignIn
 from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights
 from fileserver.server.service.caller import Caller, Recipient, guarded
+from fileserver.server.service.user_counts import UserCounts
 from fileserver.store.store import Store
 
 AuditLog: TypeAlias = Callable[[str, dict[str, str]], None]
@@ -69,6 +70,7 @@ class AccessControl:
         self._audit_log: Final = audit_log
         self._failed_sign_ins: list[Caller] = []
         self._older_failed_sign_ins: list[Caller] = []
+        self.counts: Final = UserCounts()
         self._second = 0
         self._requests: Final[Counter[Name]] = Counter()  # By user, in this second.
         self._has_limits = False
@@ -155,6 +157,7 @@ class AccessControl:
             self._second = second
             self._requests.clear()
         if self._requests[user.name] >= user.requests_per_second:
+            self.counts.limited[user.name] += 1
             return Busy(Reason.RATE_LIMIT, (user.name.decode("ascii", "replace"), user.requests_per_second))
         self._requests[user.name] += 1
         return None

@@ -83,3 +83,6 @@ class Backend(Protocol):
 
     def status(self) -> Mapping[str, object]:
         """Return the server's status, ready for JSON."""
+
+    def directory_status(self) -> Mapping[str, object]:
+        """Return the further fields that describe the server's directory, if it has one."""

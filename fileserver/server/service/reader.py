@@ -158,14 +158,17 @@ class Reader:
             case ListQuotas():
                 return self._list_quotas(caller)
             case GetStatus():
-                self._status = self._status or Status(self._backend.status())
-                return self._status
+                return self._get_status(query)
             case Stop() | ChangeMembers() | MoveLeader() | Compare():
                 return self._administer(caller, query) or DONE
             case Invite() | Join():
                 return self._admission(caller, query)
             case _:
                 assert_never(query)
+
+    def _get_status(self, query: GetStatus) -> Status:
+        status = self._status = self._status or Status(self._backend.status())
+        return Status({**status.values, **self._backend.directory_status()}) if query.with_directory else status
 
     def forget_status(self) -> None:
         """Compute the status anew for the next query. Those of one barrier share it, since thousands may ask."""

@@ -179,6 +179,7 @@ class Service:
         self.streams.limit_memory()
         self.stagings.tick()
         self.access.answer_failed_sign_ins()
+        self.access.counts.forget_others(self.store.users.by_name)
 
     # For connections
 
@@ -247,6 +248,8 @@ class Service:
                     metadata_bytes += metadata_bytes_in(each)
                     work += self._work_of(each)
                     is_slow = is_slow or isinstance(each, _SLOW)
+        if author is not None and author.credential:
+            self.access.counts.changes[author.name] += len(proposals)
         if size > PIECE_BYTES and len(proposals) == 1:
             caller.account.cost += work
             self.stagings.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
@@ -266,6 +269,8 @@ class Service:
         batch.callers.append(caller)
         batch.queries += count
         caller.account.cost += count * QUERY_COST
+        if (author := caller.author) is not None and author.credential:
+            self.access.counts.reads[author.name] += count
 
     def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
         """Get content that isn't in memory (:data:`fileserver.server.service.backend.Load`)."""

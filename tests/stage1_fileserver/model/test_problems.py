@@ -33,6 +33,7 @@ CASES = [
     ({"may_have_forgotten": True}, "behind", "its vote doesn't count"),
     ({"read_only": True}, "read_only", "refuses changes"),
     ({"disk_full": True}, "disk_full", "the disk of server 2 is full"),
+    ({"disk_full": True, "bytes": 1 << 20, "space": {"kept_bytes": 5 << 20}}, "disk_full", "than the files (5 MiB)"),
     ({"memory_full": True}, "memory_full", "refuses changes"),
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
     ({"refusals": [{"id": 3, "why": "bad certificate"}]}, "peer_refused", "to server 3: bad certificate"),

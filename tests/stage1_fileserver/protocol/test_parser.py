@@ -110,6 +110,7 @@ GOOD = [
     (b"flags 5 write x 1\r\ny\r\n", change(Write(b"x", b"y", attributes=with_flags(5)))),
     (b"import-end abc 0\r\n\r\n", change(EndImport(b"abc", b""))),
     (b"status\r\n", GetStatus()),
+    (b"status-disk\r\n", GetStatus(with_directory=True)),
     (b"help\r\n", Help()),
     (b"quit\r\n", Quit()),
     (b"write x 3\r\nabc\r\n", change(Write(b"x", b"abc"))),

@@ -58,7 +58,19 @@ def anna(root: Client) -> Client:
     return signed_in(root.server, b"anna")
 
 
-OPEN_TO_ALL = {b"status", b"help", b"quit", b"client", b"auth", b"unwatch", b"progress", b"begin", b"commit", b"abort"}
+OPEN_TO_ALL = {
+    b"status",
+    b"status-disk",
+    b"help",
+    b"quit",
+    b"client",
+    b"auth",
+    b"unwatch",
+    b"progress",
+    b"begin",
+    b"commit",
+    b"abort",
+}
 REQUESTS = {
     b"read": b"read other",
     b"write": b"write other 1\r\nx\r\n",

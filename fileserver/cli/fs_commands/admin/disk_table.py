@@ -1,0 +1,73 @@
+"""``bin/fs status --disk``: what takes the space in each server's directory."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from fileserver.cli.fs_commands.admin.status_table import Row
+from fileserver.cli.terminal import visible
+from fileserver.cli.units import short_size
+from fileserver.client import Client, ClientError
+from fileserver.client.session import expect, run
+from fileserver.model.answers import Status
+from fileserver.model.queries import GetStatus
+from raftnode.network.tls.files import TlsFiles
+
+POLL_SECONDS: Final = 0.1
+
+
+def with_directory(client: Client, status: dict[str, Any], seconds: float) -> dict[str, Any]:
+    """Return a server's status with a new survey of its directory, or with an earlier one if that takes too long."""
+    if "problems" not in status:  # Release 0.4.0 would refuse the request.
+        return status
+    began_at = time.monotonic()
+    while True:
+        waited_seconds = time.monotonic() - began_at
+        status = dict(expect(Status, run(client.session.call(GetStatus(with_directory=True)))).values)
+        survey = status.get("directory")
+        if (
+            "directory" not in status
+            or waited_seconds >= seconds
+            or (survey and survey["age_seconds"] <= waited_seconds)
+        ):
+            return status
+        time.sleep(POLL_SECONDS)
+
+
+def disk_table(rows: Sequence[Row], tls: TlsFiles | None, seconds: float) -> Iterator[str]:
+    """Ask the servers that have answered, and yield a line for each."""
+
+    def ask(row: Row) -> dict[str, Any] | str:
+        assert not isinstance(row.status, str), "the server has answered"
+        try:
+            with Client([row.address], timeout_seconds=seconds, tls=tls) as client:
+                status = with_directory(client, row.status, seconds)
+        except ClientError as error:
+            return str(error)
+        if status["id"] != row.status["id"]:
+            return "it has stopped answering"
+        if "directory" not in status:
+            return "it has no directory" if "problems" in status else f"release {status['release']} doesn't measure it"
+        return status["directory"] or "it is still measuring: try again, or raise --timeout"
+
+    answering = [row for row in rows if row.answers]
+    with ThreadPoolExecutor(max(len(answering), 1)) as threads:
+        surveys = [*threads.map(ask, answering)]
+    parts = next((survey["bytes"] for survey in surveys if not isinstance(survey, str)), {})
+    yield _line("id", [*parts, "total"])
+    for row, survey in zip(answering, surveys, strict=True):
+        server_id = str(row.server_id or "-")
+        if isinstance(survey, str):
+            yield f"{_line(server_id, [])}  {visible(survey)}"
+            continue
+        sizes = [*(survey["bytes"].get(part, 0) for part in parts), sum(survey["bytes"].values())]
+        age = f"  ({survey['age_seconds']:.0f} s ago)" if survey["age_seconds"] > seconds else ""
+        yield _line(server_id, [*map(short_size, sizes)], [*parts, "total"]) + age
+
+
+def _line(server_id: str, cells: Sequence[str], titles: Sequence[str] = ()) -> str:
+    columns = (cell.rjust(max(len(title), 5)) for cell, title in zip(cells, titles or cells, strict=True))
+    return visible("  ".join([server_id.rjust(2), *columns]))

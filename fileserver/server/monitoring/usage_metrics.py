@@ -1,0 +1,82 @@
+"""Metrics for each quota, rule and user.
+
+Everybody can read ``/metrics``, so a label is only a number unless the configuration asks for names: ``#3`` is the
+third in the order of the names. Only the largest of each kind are exported, which bounds the number of time series.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from heapq import nlargest
+from typing import Final
+
+from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
+
+from fileserver.model.files import Name
+from fileserver.model.quotas import Quota
+from fileserver.server.service.user_counts import UserCounts
+from fileserver.store.store import Store
+
+SERIES_MAX: Final = 100
+"""For each metric."""
+MEASURED_RULES_MAX: Final = 1000
+"""Adding up what a rule keeps takes some microseconds, during which the server answers nobody."""
+
+
+def usage_metrics(store: Store, counts: UserCounts, *, with_names: bool) -> Iterator[Metric]:
+    """Yield the metrics of all three kinds."""
+
+    def largest(names: Iterable[Name], size: Callable[[Name], float]) -> dict[str, Name]:
+        """Return the names to export, by their labels."""
+        chosen = nlargest(SERIES_MAX, enumerate(sorted(names), 1), key=lambda each: size(each[1]))
+        return {name.decode("utf-8", "backslashreplace") if with_names else f"#{at}": name for at, name in chosen}
+
+    quotas, rules = store.table.quotas.by_prefix, store.kept.rules.by_prefix
+    yield GaugeMetricFamily("quintet_quotas", "The number of quotas.", len(quotas))
+    yield from _quota_metrics(largest(quotas, lambda prefix: _fullness(quotas[prefix])), quotas)
+    yield GaugeMetricFamily("quintet_rules", "The number of rules that keep versions.", len(rules))
+    kept = {prefix: store.kept.usage(prefix) for prefix in sorted(rules)[:MEASURED_RULES_MAX]}
+    yield from _rule_metrics(largest(kept, lambda prefix: kept[prefix][1]), kept)
+    yield from _user_metrics(
+        largest(store.users.by_name, lambda name: counts.reads[name] + counts.changes[name]), counts
+    )
+
+
+def _fullness(quota: Quota) -> float:
+    uses = (quota.used_bytes + quota.unused_bytes, quota.bytes_max), (quota.used_files, quota.files_max)
+    return max((used / limit for used, limit in uses if limit), default=0)
+
+
+def _quota_metrics(chosen: Mapping[str, Name], quotas: Mapping[Name, Quota]) -> Iterator[Metric]:
+    numbers: dict[tuple[str, str], Callable[[Quota], int]] = {
+        ("used_bytes", "The bytes that count for a quota."): lambda quota: quota.used_bytes + quota.unused_bytes,
+        ("max_bytes", "The limit for these bytes; 0 means none."): lambda quota: quota.bytes_max,
+        ("used_files", "The files and kept versions that count for a quota."): lambda quota: quota.used_files,
+        ("max_files", "The limit for these files; 0 means none."): lambda quota: quota.files_max,
+    }
+    for (name, meaning), number_of in numbers.items():
+        metric = GaugeMetricFamily(f"quintet_quota_{name}", meaning, labels=["quota"])
+        for label, prefix in chosen.items():
+            metric.add_metric([label], number_of(quotas[prefix]))
+        yield metric
+
+
+def _rule_metrics(chosen: Mapping[str, Name], kept: Mapping[Name, tuple[int, int]]) -> Iterator[Metric]:
+    versions = GaugeMetricFamily("quintet_rule_kept_versions", "Kept versions under a rule's prefix.", labels=["rule"])
+    sizes = GaugeMetricFamily("quintet_rule_kept_bytes", "The size of these versions.", labels=["rule"])
+    for label, prefix in chosen.items():
+        versions.add_metric([label], kept[prefix][0])
+        sizes.add_metric([label], kept[prefix][1])
+    yield from (versions, sizes)
+
+
+def _user_metrics(chosen: Mapping[str, Name], counts: UserCounts) -> Iterator[Metric]:
+    requests = CounterMetricFamily(
+        "quintet_user_requests", "A user's requests to this server.", labels=["user", "kind"]
+    )
+    limited = CounterMetricFamily("quintet_user_limited", "Requests that exceeded a user's limit.", labels=["user"])
+    for label, name in chosen.items():
+        requests.add_metric([label, "reads"], counts.reads[name])
+        requests.add_metric([label, "changes"], counts.changes[name])
+        limited.add_metric([label], counts.limited[name])
+    yield from (requests, limited)
