@@ -5,6 +5,7 @@ import { judge } from "../health.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { milliseconds, rate } from "../parts/format.js";
 import { Chart } from "./chart.js";
+import { ProblemList } from "./problems.js";
 import { ServerTable, contents, overhead } from "./servers.js";
 
 export class OverviewView {
@@ -39,9 +40,11 @@ export class OverviewView {
     milliseconds,
   );
   #servers = new ServerTable();
+  #problems;
 
   constructor(page) {
     this.#page = page;
+    this.#problems = new ProblemList(page, () => this.show());
     this.element = element(
       "div",
       { class: "overview", role: "region", "aria-label": "Overview", tabindex: "0" },
@@ -49,6 +52,7 @@ export class OverviewView {
         "div",
         {},
         this.#hero,
+        this.#problems.element,
         element("div", { class: "charts" }, this.#requests.element, this.#times.element),
         this.#servers.element,
         this.#overhead,
@@ -65,9 +69,10 @@ export class OverviewView {
     const { state, samples } = this.#page.cluster;
     if (state === null) return;
     const { level, title, detail, leader } = judge(state);
-    this.#hero.className = `hero ${level}`;
+    const needsAttention = this.#problems.show(state.servers, leader) > 0 && level === "good";
+    this.#hero.className = `hero ${needsAttention ? "warn" : level}`;
     fill(this.#picture, emblem(state.servers, leader, { hasNumbers: true }));
-    setText(this.#title, title);
+    setText(this.#title, needsAttention ? "Something needs attention" : title);
     setText(this.#detail, detail);
     const newest = state.servers
       .map(({ status }) => status)
