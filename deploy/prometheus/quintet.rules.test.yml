@@ -261,3 +261,29 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a has found damaged or missing files within the last hour.
+
+  - name: backups stop in one cluster, and never begin in another
+    interval: 5m
+    input_series:
+      - {series: 'quintet_last_backup_timestamp_seconds{job="stopped", instance="a"}', values: 3600x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="regular", instance="a"}', values: 1+300x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="regular", instance="behind"}', values: 1x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="never", instance="a"}', values: 0x340}
+      - {series: 'quintet_files{job="never", instance="a"}', values: 5x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="empty", instance="a"}', values: 0x340}
+      - {series: 'quintet_files{job="empty", instance="a"}', values: 0x340}
+    alert_rule_test:
+      - {eval_time: 25h, alertname: QuintetBackupTooOld, exp_alerts: []}
+      - {eval_time: 25h, alertname: QuintetNoBackup, exp_alerts: []}
+      - eval_time: 28h
+        alertname: QuintetBackupTooOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stopped}
+            exp_annotations:
+              summary: The last backup was completed 1d 3h 0m 0s ago.
+      - eval_time: 28h
+        alertname: QuintetNoBackup
+        exp_alerts:
+          - exp_labels: {severity: warning, job: never}
+            exp_annotations:
+              summary: The cluster has files, but has never been backed up.

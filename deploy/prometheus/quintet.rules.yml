@@ -104,6 +104,21 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
 
+      - alert: QuintetBackupTooOld
+        # For daily backups. The maximum, because a server that is catching up knows only an earlier backup.
+        expr: time() - (max by (job) (quintet_last_backup_timestamp_seconds) > 0) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup was completed {{ $value | humanizeDuration }} ago."
+
+      - alert: QuintetNoBackup
+        expr: max by (job) (quintet_last_backup_timestamp_seconds) == 0 and max by (job) (quintet_files) > 0
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has files, but has never been backed up.
+
       - alert: QuintetMemoryNearlyFull
         expr: quintet_memory_free_bytes < 1.5 * quintet_memory_reserve_bytes
         for: 5m

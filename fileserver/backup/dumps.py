@@ -9,7 +9,7 @@ from typing import BinaryIO, Final
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.client import Client, NotAppliedError, ProtocolError
-from fileserver.client.errors import BadRequestError, UnsupportedError
+from fileserver.client.errors import BadRequestError, DeniedError, UnsupportedError
 from fileserver.client.local_file import COLLECTED_BYTES_MAX
 from fileserver.client.session import Download, expect, run
 from fileserver.model import queries
@@ -22,6 +22,8 @@ from fileserver.model.values import replace
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
 from fileserver.store.tables.kept.dump_view import SEPARATOR
+
+_NO_KEYS: Final = "this server's release can't back up secret keys: upgrade it, or leave out --with-keys"
 
 
 class Interrupted(NotAppliedError):
@@ -122,13 +124,19 @@ def _download(client: Client, query: queries.Dump) -> Download:
     """Begin a dump, without the options that the server's release lacks. Every release can be backed up."""
     try:
         return run(client.session.download(query))
-    except UnsupportedError:
+    except UnsupportedError as error:
+        if query.with_keys:
+            raise UnsupportedError(_NO_KEYS) from error
         if query.with_kept:
             return _download(client, replace(query, with_kept=False, with_origins=False, known=None))
         if query.skips_lost:
             return _download(client, replace(query, skips_lost=False))
         return run(client.session.download(replace(query, with_details=False)))  # No file has a date or attributes yet.
-    except BadRequestError:
+    except DeniedError:
+        raise
+    except BadRequestError as error:
+        if query.with_keys:
+            raise UnsupportedError(_NO_KEYS) from error
         if query.with_origins:  # Release 0.4.0 finds one field too many.
             return _download(client, replace(query, with_origins=False, known=None))
         raise

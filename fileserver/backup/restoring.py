@@ -51,7 +51,7 @@ class NotEmpty(Exception):
 
 
 class ClusterTooOld(Exception):
-    """The cluster can't store the rules in the backup until all servers run this release."""
+    """The cluster can't store a part of the backup until all servers run this release. The message names it."""
 
 
 @attrs.define
@@ -151,10 +151,14 @@ def restore(client: Client, place: Place, progress: Progress) -> Backup:
 
 def _restore(client: Client, source: Source, progress: Progress) -> Backup:
     backup, read = _check(source), source.dump
-    is_upgraded = bool(backup.has_origins or backup.settings.rule_set or backup.settings.rows) and _is_upgraded(client)
+    settings = backup.settings
+    wants_upgrade = backup.has_origins or settings.rule_set or settings.rows or settings.has_new_users
+    is_upgraded = bool(wants_upgrade) and _is_upgraded(client)
+    if settings.has_new_users and not is_upgraded:
+        raise ClusterTooOld("secret keys or users for backups")
     if backup.has_origins and not is_upgraded:
         if backup.settings.rule_set:
-            raise ClusterTooOld
+            raise ClusterTooOld("rules")
         backup = attrs.evolve(backup, has_lost_origins=True)  # After a disaster, they aren't worth waiting for.
     orphans = [*_orphans(source.outline(), backup.lost_versions)] if backup.lost_versions else []
     backup.tally.kept_versions -= len(orphans)

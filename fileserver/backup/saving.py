@@ -8,9 +8,12 @@ from typing import BinaryIO, Final
 from fileserver.backup.archive import ArchiveWriter
 from fileserver.backup.dumps import Dump, Interrupted, dump_of
 from fileserver.backup.progress import Progress
-from fileserver.client import Client
+from fileserver.client import BadRequestError, Client, UnsupportedError
+from fileserver.client.session import run
 from fileserver.model import queries
+from fileserver.model.commands import NoteBackup
 from fileserver.model.contents import loaded_pieces
+from fileserver.model.errors import Reason
 from fileserver.model.settings import ClusterSettings
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 
@@ -19,7 +22,9 @@ ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
 
 
-def save(client: Client, file: BinaryIO, progress: Progress, *, is_stream: bool = False) -> Dump:
+def save(
+    client: Client, file: BinaryIO, progress: Progress, query: queries.Dump = EVERYTHING, *, is_stream: bool = False
+) -> Dump:
     """Write the backup to an empty file or a stream, and return its dump, which has been read.
 
     A stream can't be rewound, so it gets one attempt. If that fails, the backup lacks its end and can't be restored.
@@ -27,7 +32,7 @@ def save(client: Client, file: BinaryIO, progress: Progress, *, is_stream: bool 
     attempts_left = 1 if is_stream else ATTEMPTS
     while True:
         try:
-            with dump_of(client, EVERYTHING) as dump:
+            with dump_of(client, query) as dump:
                 progress.start(dump.head.files)
                 _write(dump, file, progress)
         except Interrupted:
@@ -38,6 +43,20 @@ def save(client: Client, file: BinaryIO, progress: Progress, *, is_stream: bool 
             file.truncate()
         else:
             return dump
+
+
+def note_backup(client: Client, dump: Dump) -> None:
+    """Tell the cluster that a backup is flushed, unless it lacks content. Raises ClientError.
+
+    A cluster has no place for this note until all of its servers are upgraded.
+    """
+    if dump.lost or dump.lost_versions:
+        return
+    try:
+        run(client.session.call_idempotent([NoteBackup()]))
+    except BadRequestError as error:
+        if not isinstance(error, UnsupportedError) and error.reason is not Reason.NEEDS_UPGRADE:
+            raise
 
 
 def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:

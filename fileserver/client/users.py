@@ -15,12 +15,12 @@ from fileserver.client.arguments import encode_client, encode_prefix, whole_numb
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError
+from fileserver.client.errors import BadRequestError, DeniedError
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers, users
 from fileserver.model.commands import Proposal, RemoveUser, SetKey, SetQuota, SetUser
 from fileserver.model.queries import ListQuotas, ListRules, ListUsers
-from fileserver.model.users import LEVELS, REQUESTS, TOKEN, hash_token
+from fileserver.model.users import BACKUP, BACKUP_KEYS, LEVELS, REQUESTS, TOKEN, hash_token
 
 Prefixes = Iterable[bytes | str]
 _TOKEN_BYTES = 24
@@ -40,6 +40,10 @@ class User:
     has_token: bool
     requests_per_second: int
     """0 for any number."""
+    backup: bool = False
+    """Whether the user was allowed to make backups. An admin of all files can make them anyway."""
+    backup_keys: bool = False
+    """Whether the user was allowed to make backups that have the secret keys for S3."""
 
 
 @attrs.frozen(slots=True)
@@ -63,7 +67,13 @@ class AsyncUsers:
 
     async def list(self) -> Sequence[User]:
         """Return the users whose permissions the caller could change, and the caller itself."""
-        return [_user(each) for each in expect(answers.Users, await self._session.call(ListUsers())).users]
+        try:
+            answer = await self._session.call(ListUsers(is_complete=True))
+        except DeniedError:
+            raise
+        except BadRequestError:  # Release 0.4.0 finds one field too many.
+            answer = await self._session.call(ListUsers())
+        return [_user(each) for each in expect(answers.Users, answer).users]
 
     async def public(self) -> Sequence[tuple[str, bytes]]:
         """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""
@@ -77,12 +87,14 @@ class AsyncUsers:
         read: Prefixes = (),
         write: Prefixes = (),
         admin: Prefixes = (),
+        backup: bool = False,
+        backup_keys: bool = False,
         requests_per_second: int = 0,
         has_token: bool = True,
     ) -> str:
         """Add a user and return the token, which can't be retrieved later. Without a token it needs a certificate."""
         token = random_token() if has_token else ""
-        settings = [*_permissions(read, write, admin), token_setting(token)]
+        settings = [*_permissions(read, write, admin), *_backup_permissions(backup, backup_keys), token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=False)
@@ -95,10 +107,12 @@ class AsyncUsers:
         read: Prefixes = (),
         write: Prefixes = (),
         admin: Prefixes = (),
+        backup: bool = False,
+        backup_keys: bool = False,
         requests_per_second: int | None = None,
     ) -> None:
         """Replace all permissions if any are given, and the limit if there is one."""
-        settings = _permissions(read, write, admin)
+        settings = _permissions(read, write, admin) + _backup_permissions(backup, backup_keys)
         if requests_per_second is not None:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=True)
@@ -166,13 +180,22 @@ class Users:
         read: Prefixes = (),
         write: Prefixes = (),
         admin: Prefixes = (),
+        backup: bool = False,
+        backup_keys: bool = False,
         requests_per_second: int = 0,
         has_token: bool = True,
     ) -> str:
         """Add a user and return the token, which can't be retrieved later. Without a token it needs a certificate."""
         return run(
             self._core.add(
-                name, read=read, write=write, admin=admin, requests_per_second=requests_per_second, has_token=has_token
+                name,
+                read=read,
+                write=write,
+                admin=admin,
+                backup=backup,
+                backup_keys=backup_keys,
+                requests_per_second=requests_per_second,
+                has_token=has_token,
             )
         )
 
@@ -183,10 +206,22 @@ class Users:
         read: Prefixes = (),
         write: Prefixes = (),
         admin: Prefixes = (),
+        backup: bool = False,
+        backup_keys: bool = False,
         requests_per_second: int | None = None,
     ) -> None:
         """Replace all permissions if any are given, and the limit if there is one."""
-        run(self._core.change(name, read=read, write=write, admin=admin, requests_per_second=requests_per_second))
+        run(
+            self._core.change(
+                name,
+                read=read,
+                write=write,
+                admin=admin,
+                backup=backup,
+                backup_keys=backup_keys,
+                requests_per_second=requests_per_second,
+            )
+        )
 
     def new_token(self, name: str) -> str:
         """Replace a user's token and return the new one. Clients that used the old one are signed out."""
@@ -236,6 +271,10 @@ def _permissions(*levels: Prefixes) -> list[bytes]:
     ]
 
 
+def _backup_permissions(backup: bool, backup_keys: bool) -> list[bytes]:
+    return [BACKUP_KEYS] if backup_keys else [BACKUP] if backup else []
+
+
 def _checked(prefixes: Prefixes) -> Prefixes:
     if isinstance(prefixes, str | bytes):
         raise BadRequestError(f"the prefixes must be a list, such as [{prefixes!r}]")
@@ -250,4 +289,6 @@ def token_setting(token: str) -> bytes:
 
 def _user(user: users.User) -> User:
     read, write, admin = (tuple(prefix for each, prefix in user.permissions if each == level) for level in LEVELS)
-    return User(user.name.decode("utf-8", "replace"), read, write, admin, bool(user.token), user.requests_per_second)
+    name, levels = user.name.decode("utf-8", "replace"), {level for level, _ in user.permissions}
+    backups = not levels.isdisjoint((BACKUP, BACKUP_KEYS)), BACKUP_KEYS in levels
+    return User(name, read, write, admin, bool(user.token), user.requests_per_second, *backups)

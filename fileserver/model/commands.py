@@ -11,10 +11,10 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
 
 import attrs
 
-from fileserver.model.contents import Content, size_of
+from fileserver.model.contents import Content, bytes_of, size_of
 from fileserver.model.errors import Error
 from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name, unfold_origin
-from fileserver.model.users import Author
+from fileserver.model.users import Author, has_new_settings
 from fileserver.model.values import value
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 
@@ -596,6 +596,11 @@ class EndImport:
     """The backup's users, quotas and rules (:mod:`fileserver.model.settings`)."""
 
 
+@command(80, "note backup", since=4, needs_memory=False, needs_disk=False)
+class NoteBackup:
+    """Note that a backup is complete and flushed, at the date of this command's batch."""
+
+
 @command(18, "checkpoint")
 class Checkpoint:
     """Have all servers hash their files as they are at this point of the log."""
@@ -814,6 +819,7 @@ Command: TypeAlias = (
     | ImportFile
     | ImportVersion
     | EndImport
+    | NoteBackup
     | Checkpoint
     | ReportDigest
     | ForgetContent
@@ -894,6 +900,16 @@ class Proposal:
             DECLARATIONS[type(each)].since > PREVIOUS_VERSION
             or (isinstance(each, ImportFile | ImportVersion) and unfold_origin(each.attributes)[1])
             for each in self.commands
+        )
+
+    def needs_upgrade_from(self, cluster_version: int) -> bool:
+        """Return whether this is too new, or has settings that the store refuses as unknown until the upgrade.
+
+        The log can hold such settings, since a server of the previous release proposes them without looking.
+        """
+        return cluster_version < SUPPORTED_VERSION and (
+            self.is_too_new_for(cluster_version)
+            or any(isinstance(each, SetUser) and has_new_settings(bytes_of(each.content)) for each in self.commands)
         )
 
 

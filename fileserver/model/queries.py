@@ -137,6 +137,9 @@ class SignIn:
 class ListUsers:
     """Ask for the `Users` whose permissions the client could change, and for its own user."""
 
+    is_complete: bool = False
+    """Whether to include what the clients of release 0.4.0 can't parse: the permissions for backups."""
+
 
 @value
 class GetKey:
@@ -262,6 +265,8 @@ class Dump:
     """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.tables.kept.dump_view`)."""
     with_origins: bool = False
     """Whether to include identities and the dates of renames, which happens from cluster version 4 on."""
+    with_keys: bool = False
+    """Whether the users have their secret keys for S3."""
     known: bytes | None = None
     """The sorted `Fingerprints` of the content that the client has. Such files come empty. None for no fingerprints."""
 

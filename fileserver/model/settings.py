@@ -1,8 +1,8 @@
 """Users, quotas and rules as text, as backups have them.
 
 Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
-``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.rule_set`. A line ``rows <count>`` says
-how many of the backup's files stand for kept versions and tombstones.
+``key <name> <secret>``, ``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.rule_set`. A line
+``rows <count>`` says how many of the backup's files stand for kept versions and tombstones.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import attrs
 from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RULE_SET_WORDS, RuleSet
-from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User
+from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User, has_new_settings
 from fileserver.model.values import frozen
 
 _NO_SETTING: Final = REQUESTS + b" 0"
@@ -30,21 +30,32 @@ class ClusterSettings:
     quotas: Collection[Quota]
     rule_set: RuleSet = attrs.field(factory=RuleSet)
     rows: int = 0
+    keys: Mapping[Name, bytes] = attrs.field(factory=dict, repr=False)
+    """The users' secret keys for S3, if the backup was made with them."""
 
     @classmethod
-    def of(cls, users: Mapping[Name, User], quotas: Collection[Quota]) -> ClusterSettings:
+    def of(cls, users: Mapping[Name, User], quotas: Collection[Quota], *, with_keys: bool = False) -> ClusterSettings:
         """Return the present ones."""
-        return cls({name: user.settings for name, user in sorted(users.items())}, quotas)
+        in_order = sorted(users.items())
+        keys = {name: user.key for name, user in in_order if with_keys and user.key}
+        return cls({name: user.settings for name, user in in_order}, quotas, keys=keys)
+
+    @property
+    def has_new_users(self) -> bool:
+        """Whether restoring the users needs cluster version 4."""
+        return bool(self.keys) or any(map(has_new_settings, self.users.values()))
 
     @classmethod
     def parse(cls, text: bytes) -> ClusterSettings:
         """Read what `encode` returned. Raises ValueError."""
         users: dict[Name, list[bytes]] = {}
-        quotas, rules, rows = [], [], 0
+        quotas, rules, rows, keys = [], [], 0, {}
         for line in text.splitlines():
             word, name, *value = line.split(b" ", 2)
             if word == b"user" and value:
                 users.setdefault(name, []).append(value[0] + b"\n")
+            elif word == b"key" and value:
+                keys[name] = value[0]
             elif word == b"quota" and value:
                 files, prefix = value[0].split(b" ")
                 quotas.append(Quota(prefix, int(name), int(files)))
@@ -55,7 +66,7 @@ class ClusterSettings:
             else:
                 raise ValueError("a line is about neither a user nor a quota")
         joined = {name: b"".join(lines) for name, lines in users.items()}
-        return cls(joined, quotas, RuleSet.parse(b"\n".join(rules)), rows)
+        return cls(joined, quotas, RuleSet.parse(b"\n".join(rules)), rows, keys)
 
     def encode(self) -> bytes:
         """Return a line for each setting."""
@@ -64,6 +75,7 @@ class ClusterSettings:
             for name, text in self.users.items()
             for line in text.splitlines() or [b""]
         ]
+        lines += [b"key %b %b\n" % each for each in self.keys.items()]
         lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
         lines += [*self.rule_set.lines(), b"rows %d\n" % self.rows if self.rows else b""]
         return b"".join(lines)

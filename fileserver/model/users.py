@@ -4,11 +4,14 @@ A permission has a level and a prefix, and holds for all names that begin with t
 files and their history, `WRITE` also for changing them, and `ADMIN` also for giving such permissions to others. What
 `ANYONE` may do is allowed to all clients, signed in or not.
 
+`BACKUP` and `BACKUP_KEYS` have no prefix, and include none of these. They only allow making a backup, and noting that.
+
 A bucket's settings can give all clients two weaker permissions (:mod:`fileserver.model.s3.buckets`): `GET` for reading
 a file's current version by name, and `LIST` for listing. Neither includes watches, the log or earlier versions.
 
 Tokens are random and long, so a single round of a fast hash is enough to protect them. S3's signatures can only be
-checked with the secret itself, so keys are stored as they are, and are no part of the settings that backups have.
+checked with the secret itself, so keys are stored as they are. Whoever has a key can act as its user, so a backup has
+them only on request, and `BACKUP` isn't enough for that.
 """
 
 from __future__ import annotations
@@ -28,6 +31,10 @@ WRITE: Final = b"write"
 ADMIN: Final = b"admin"
 LEVELS: Final = (READ, WRITE, ADMIN)
 """Each includes those before it."""
+BACKUP: Final = b"backup"
+BACKUP_KEYS: Final = b"backup-keys"
+BACKUP_LEVELS: Final = (BACKUP, BACKUP_KEYS)
+"""The second includes the first. Both need cluster version 4."""
 GET: Final = b"get"
 LIST: Final = b"list"
 PUBLIC_LEVELS: Final = (GET, LIST)
@@ -70,22 +77,33 @@ ANONYMOUS: Final = Author(b"")
 """Equivalent to no author."""
 
 
+def _without_repetitions(prefixes: Iterable[Name]) -> tuple[Name, ...]:
+    """Leave out prefixes that begin with another one."""
+    kept: list[Name] = []
+    for prefix in sorted(prefixes):
+        if not kept or not prefix.startswith(kept[-1]):
+            kept.append(prefix)
+    return tuple(kept)
+
+
 class Rights(NamedTuple):
     """What a client may do: the prefixes for each level."""
 
     read: tuple[Name, ...]
     write: tuple[Name, ...]
     admin: tuple[Name, ...]
+    may_back_up: bool = False
+    may_back_up_keys: bool = False
 
     @classmethod
-    def of(cls, permissions: Iterable[Permission]) -> Rights:
+    def of(cls, permissions: Sequence[Permission]) -> Rights:
         """Return the rights that come with these permissions."""
-        return cls(
-            *(
-                _without_repetitions(prefix for level, prefix in permissions if LEVELS.index(level) >= least)
-                for least in range(len(LEVELS))
-            )
+        read, write, admin = (
+            _without_repetitions(prefix for level, prefix in permissions if level in LEVELS[least:])
+            for least in range(len(LEVELS))
         )
+        has_keys = _EVERYTHING in admin or (BACKUP_KEYS, _EVERYTHING) in permissions
+        return cls(read, write, admin, has_keys or (BACKUP, _EVERYTHING) in permissions, has_keys)
 
     @property
     def has_all(self) -> bool:
@@ -105,17 +123,8 @@ class Rights(NamedTuple):
         )
 
 
-ALL_RIGHTS: Final = Rights((_EVERYTHING,), (_EVERYTHING,), (_EVERYTHING,))
+ALL_RIGHTS: Final = Rights.of(((ADMIN, _EVERYTHING),))
 NO_RIGHTS: Final = Rights((), (), ())
-
-
-def _without_repetitions(prefixes: Iterable[Name]) -> tuple[Name, ...]:
-    """Leave out prefixes that begin with another one."""
-    kept: list[Name] = []
-    for prefix in sorted(prefixes):
-        if not kept or not prefix.startswith(kept[-1]):
-            kept.append(prefix)
-    return tuple(kept)
 
 
 @frozen
@@ -136,7 +145,7 @@ class Settings:
             word, _, setting = line.partition(b" ")
             if b" " in setting and word != TOKEN:
                 raise ValueError("a value contains a space")
-            if word in LEVELS:
+            if word in LEVELS or (word in BACKUP_LEVELS and not setting):
                 permissions.append((word, setting))
             elif word == TOKEN:
                 token = setting
@@ -145,6 +154,11 @@ class Settings:
             else:
                 raise ValueError("a line has an unknown word or a wrong value")
         return cls(token, tuple(permissions) or None, requests_per_second)
+
+
+def has_new_settings(text: bytes) -> bool:
+    """Return whether a user's settings have a line that needs cluster version 4."""
+    return any(line.partition(b" ")[0] in BACKUP_LEVELS for line in text.splitlines())
 
 
 @frozen

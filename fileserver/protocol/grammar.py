@@ -9,6 +9,7 @@ docs/protocol.md describes the requests, except for these, which are only for ``
 * ``salvage-all`` adds rules and kept versions, and ``import-version`` loads these. If ``<origins>`` is 1, the ``DUMP``
   line may end in `` 1``. Files then have ``#<origin>``, numbers with commas between, which ``attributes`` takes back.
   With content, a line ``FINGERPRINTS`` precedes each group of files, and those that the content lists come empty.
+  If ``<keys>`` is 1, the users have their secret keys. ``note-backup`` says that a backup is complete and flushed.
 * ``version``, ``all-versions``, ``mark-deleted``, ``delete-version`` and ``lifecycle`` serve S3's versioning.
 * ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
 * ``tag`` and ``check-tags`` replace and check the tags of a version.
@@ -281,7 +282,7 @@ RULES: Final = {rule.word: rule for rule in (
          name=CLIENT, keeps_access=BOOLEAN),
     Rule("auth <user> <token>", queries.SignIn, "sign in",
          name=CLIENT, token=WORD),
-    Rule("users", queries.ListUsers, "list users and permissions"),
+    Rule("users [<complete>]", queries.ListUsers, "list users and permissions", is_complete=SWITCH),
     Rule("begin", requests.Begin, "make the next changes together"),
     Rule("check <name> <version>", commands.Check, "only if the file has this version",
          name=NAME, if_version=VERSION_OR_ANY),
@@ -355,8 +356,8 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, identity=IDENTITY, lease=LEASE, content=NUMBYTES, content_bytes_max=SPANS_BYTES_MAX, once=True),
     Rule("locks <lease> <identity>", queries.ListLocks, lease=LEASE, identity=IDENTITY),
 
-    Rule("salvage-all [<origins> [<numbytes>]]", queries.Dump,
-         with_origins=SWITCH, known=NUMBYTES, content_bytes_max=queries.KNOWN_BYTES_MAX,
+    Rule("salvage-all [<origins> [<keys> [<numbytes>]]]", queries.Dump,
+         with_origins=SWITCH, with_keys=SWITCH, known=NUMBYTES, content_bytes_max=queries.KNOWN_BYTES_MAX,
          fixed={"prefix": b"", "with_settings": True, "with_details": True, "skips_lost": True, "with_kept": True}),
     Rule("import-version <name> <version> <details> <numbytes>", commands.ImportVersion,
          name=NAME, version=VERSION, details=WORD, content=NUMBYTES, flags=True),
@@ -370,6 +371,7 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, version=VERSION, content=NUMBYTES, exptime=EXPTIME, flags=True),
     Rule("import-end <backup> <numbytes>", commands.EndImport,
          name=NAME, content=NUMBYTES, content_bytes_max=_ALL_SETTINGS_BYTES_MAX),
+    Rule("note-backup", commands.NoteBackup, once=True),
     Rule("add-user <name> <numbytes>", commands.SetUser,
          name=CLIENT, content=NUMBYTES, fixed={"exists": False}, content_bytes_max=SETTINGS_BYTES_MAX, once=True),
     Rule("change-user <name> <numbytes>", commands.SetUser,

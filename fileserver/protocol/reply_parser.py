@@ -71,7 +71,7 @@ from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
+from fileserver.model.users import BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_version
 from fileserver.protocol.error_parser import AbortedAt, parse_error
@@ -498,4 +498,5 @@ _LOCATION: Final = _Form(b"<n> <n> <n> <n> <n> <n>")
 _UNKNOWN: Final = _Form(b"(file|prefix) <prefix>")
 _CLAIM: Final = _Form(b"<word> <n> <prefix>")
 _QUOTA: Final = _Form(b"<n> <n> <n> <n> <prefix>")
-_SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))
+_LEVEL: Final = b"|".join(LEVELS + BACKUP_LEVELS)
+_SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (_LEVEL, REQUESTS, TOKEN, NO_SETTINGS))

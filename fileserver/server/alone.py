@@ -21,6 +21,7 @@ from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
 from fileserver.model.problems import with_problems
 from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.protocol.details import format_date
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.status import versions_of
 from fileserver.server.frontends.client_loop import ClientLoop
@@ -205,6 +206,7 @@ class AloneBackend:
             **self._date.status(),
             "state_hash": store.state_hash(),
             "memory_full": self.memory.refusal is not None,
+            "last_backup": format_date(store.last_backup_us),
             "servers": [server | {"match_index": self._changes, "alive": True}],
         }
         return with_problems(status)

@@ -67,6 +67,8 @@ class State:
     purges: Purges = attrs.field(factory=Purges, init=False, repr=False)
     restored_us: dict[Name, int] = attrs.field(factory=dict, init=False, repr=False)
     """The date of the restore, for each bucket that had lifecycle rules in the backup. Their days count from then."""
+    last_backup_us: int = attrs.field(default=0, init=False)
+    """The date at which the last backup was completed; 0 if there was none since the start or the restore."""
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""
     cluster_version: int = attrs.field(default=1, init=False)

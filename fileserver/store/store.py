@@ -386,6 +386,8 @@ class Store(State):
             text += f" {self.users.last_credential} {self.users.digest}"
         if any(self.admissions):
             text += f" {self.admissions}"
+        if self.last_backup_us:
+            text += f" {self.last_backup_us}"
         if self.buckets.by_prefix:
             text += f" {self.buckets.digest:x}"
         if self.locks.leases:

@@ -21,7 +21,7 @@ from typing import Final
 
 from fileserver.backup.dumps import Dump
 from fileserver.backup.restoring import restore
-from fileserver.backup.saving import save
+from fileserver.backup.saving import EVERYTHING, note_backup, save
 from fileserver.backup.series import locked_series
 from fileserver.backup.sources import Place
 from fileserver.client import Client
@@ -32,6 +32,7 @@ from fileserver.lab.simulation.checks.restored import check_restored
 from fileserver.lab.simulation.cluster.server import OPERATOR_TOKEN, SimulatedServer
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.model.users import OPERATOR
+from fileserver.model.values import replace
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service.access import AccessControl
@@ -44,6 +45,7 @@ _ADDRESS: Final = Address("127.0.0.1", 1)
 _AUTH: Final = OPERATOR.decode(), OPERATOR_TOKEN.decode()
 _TIMEOUT_SECONDS: Final = 60
 _TURN_US: Final = 1000
+_WITH_KEYS: Final = replace(EVERYTHING, with_keys=True)
 
 
 def check_backup(server: SimulatedServer) -> None:
@@ -54,7 +56,7 @@ def check_backup(server: SimulatedServer) -> None:
     with tempfile.TemporaryDirectory(dir=IN_MEMORY) as name, locked_series(Path(name), lambda _: None) as series:
 
         def add(client: Client) -> tuple[Dump, Path]:
-            saved = series.add(client, _NoProgress())
+            saved = series.add(client, _NoProgress(), _WITH_KEYS)
             return saved.dump, saved.path
 
         with _client(partial(_ToCluster, server)) as client:
@@ -66,7 +68,7 @@ def check_backup(server: SimulatedServer) -> None:
 
 def _save_file(client: Client) -> tuple[Dump, Place]:
     file = BytesIO()
-    dump = save(client, file, _NoProgress())
+    dump = save(client, file, _NoProgress(), _WITH_KEYS)
     file.seek(0)
     return dump, file
 
@@ -87,6 +89,11 @@ def _check(server: SimulatedServer, back_up: Callable[[Client], tuple[Dump, Plac
         raise Violation(f"the restore is incomplete: {backup}")
     clocks_us = range(began_us, server.backend.clock_us() + 1)
     check_restored(new.backend.store, server.store, model, clocks_us, has_origins=dump.head.has_origins)
+    if dump.head.has_origins:  # Otherwise the cluster isn't upgraded yet.
+        with _client(partial(_ToCluster, server)) as client:
+            note_backup(client, dump)
+        if not 0 < server.store.last_backup_us == model.last_backup_us:
+            raise Violation(f"the last backup has the date {server.store.last_backup_us}, not {model.last_backup_us}")
 
 
 @contextmanager

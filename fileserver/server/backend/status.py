@@ -11,6 +11,7 @@ from fileserver import __version__
 from fileserver.build import build_id
 from fileserver.config import ClusterConfig
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
+from fileserver.protocol.details import format_date
 from fileserver.server.backend.members import members_of
 from fileserver.server.backend.unavailability import election_obstacle
 from fileserver.server.blobs.blob_store import BlobStore
@@ -63,6 +64,7 @@ def status_of(
         "memory_full": memory.refusal is not None,
         "failure": None if failure is None else failure.message,
         "users": len(store.users.by_name),
+        "last_backup": format_date(store.last_backup_us),
         "save_us": round(node.average_save_us),
         **usage,
         "space": _space_of(store, node),

@@ -115,6 +115,8 @@ class Metrics(Collector):
         yield from self._peer_metrics()
         yield from self._client_metrics()
         yield from self._certificate_metrics()
+        meaning = "When the last backup was completed, as a Unix time; 0 if there was none."
+        yield _gauge("quintet_last_backup_timestamp_seconds", meaning, self._backend.store.last_backup_us / 1e6)
         yield from self._space_metrics()
         yield self._directory_metric()
         counts = self._clients.service.access.counts

@@ -20,6 +20,7 @@ from fileserver.model.commands import (
     CopyVersion,
     DeleteVersion,
     EndImport,
+    NoteBackup,
     Proposal,
     Purge,
     RemoveUser,
@@ -181,7 +182,7 @@ class AccessControl:
         self._record(event, caller, caller.author)
 
     def audit(self, recipient: Recipient, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
-        """Record denied proposals, changes to users and rules, and the removal of kept versions."""
+        """Record denied proposals, changes to users and rules, backups, and the removal of kept versions."""
         for proposal, result in zip(proposals, results, strict=True):
             author, commands = proposal.author, proposal.commands
             if isinstance(result.error if isinstance(result, Aborted) else result, Denied):
@@ -212,6 +213,8 @@ class AccessControl:
                     self._record("versions removed", recipient, author, name=command.name)
                 elif isinstance(command, EndImport) and (command.content or proposal.staged):
                     self._record("users restored", recipient, author)
+                elif isinstance(command, NoteBackup):
+                    self._record("backup completed", recipient, author)
 
     @property
     def is_audited(self) -> bool:

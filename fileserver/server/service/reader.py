@@ -7,6 +7,8 @@ from functools import partial
 from itertools import accumulate, islice
 from typing import Final, TypeAlias, assert_never
 
+import attrs
+
 from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop
 from fileserver.model.answers import (
     DONE,
@@ -71,7 +73,7 @@ from fileserver.model.queries import (
     Stat,
 )
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
-from fileserver.model.users import GET
+from fileserver.model.users import GET, LEVELS, User
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
@@ -146,7 +148,7 @@ class Reader:
             case SignIn():
                 return DONE if self._access.sign_in(caller, query) else None
             case ListUsers():
-                return self._list_users(caller)
+                return self._list_users(caller, query)
             case GetKey():
                 return self._get_key(query.name)
             case GetBucket():
@@ -345,12 +347,14 @@ class Reader:
 
     # Administration
 
-    def _list_users(self, caller: Caller) -> Users | Error:
+    def _list_users(self, caller: Caller, query: ListUsers) -> Users | Error:
         if self._store.unfinished_import is not None:
             return IMPORTING
         rights, own_name = self._access.rights(caller), self._access.user_of(caller)
         users = [user for _, user in sorted(self._store.users.by_name.items())]
         visible = [user for user in users if user.name == own_name or rights.cover(user.permissions)]
+        if not query.is_complete:
+            visible = [*map(_as_released, visible)]
         return self._access.deny(caller, "users") if users and not visible else Users(visible)
 
     def _get_key(self, name: Name) -> Key | Done | Error:
@@ -400,6 +404,10 @@ class Reader:
         if not self._access.rights(caller).has_all:
             return self._access.deny(caller, _TITLES[type(request)])
         return None if isinstance(request, Stop) else self._backend.administer(request)
+
+
+def _as_released(user: User) -> User:
+    return attrs.evolve(user, permissions=tuple(each for each in user.permissions if each[0] in LEVELS))
 
 
 def _end_wait(caller: Caller, error: Error | None) -> None:

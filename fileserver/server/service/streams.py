@@ -116,10 +116,12 @@ class Streams:
         if isinstance(query, ListFiles) and query.at is None and self._access.may_use_public(caller, LIST, subject):
             prefixes = (subject,)
         is_file = isinstance(query, ListVersions) or (isinstance(query, FindInstant) and not query.is_prefix)
-        needs_all = isinstance(query, Dump) and query.with_settings
+        if isinstance(query, Dump) and query.with_settings:
+            is_allowed = rights.may_back_up_keys if query.with_keys else rights.may_back_up
+            prefixes = (subject,) if is_allowed else ()
         if self._store.unfinished_import is not None:
             yield IMPORTING
-        elif not prefixes or (is_file and prefixes != (subject,)) or (needs_all and not rights.has_all):
+        elif not prefixes or (is_file and prefixes != (subject,)):
             yield self._access.deny(caller, _TITLES[type(query)], subject)
         elif not isinstance(query, Log | ListRules) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
             yield error
@@ -226,7 +228,10 @@ class Streams:
             yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
             return
         store, clock_us = self._store, self._backend.clock_us()
-        settings = ClusterSettings.of(store.users.by_name if query.with_settings else {}, store.quotas)
+        users = store.users.by_name if query.with_settings else {}
+        settings = ClusterSettings.of(users, store.quotas, with_keys=query.with_keys)
+        if query.with_settings:  # The client gets everything, and may never say that its backup is complete.
+            self._access.record(caller, "backup with keys begun" if query.with_keys else "backup begun")
         if query.with_kept:
             rule_set = attrs.evolve(store.rule_set(), restored_us={})
             settings = attrs.evolve(settings, rule_set=rule_set, rows=store.kept.rows)

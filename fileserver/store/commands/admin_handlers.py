@@ -13,9 +13,10 @@ from fileserver.model.commands import (
     SetUser,
 )
 from fileserver.model.contents import size_of
-from fileserver.model.errors import IMPORTING, Invalid, Reason, WrongVersion
+from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Origin, deadline_after, unfold_origin
 from fileserver.model.settings import ClusterSettings
+from fileserver.model.users import has_new_settings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import parameters, require_version
@@ -31,7 +32,10 @@ def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
     """Add, change or remove a user. The table checks the permissions."""
     state = changes.state_as(Role.ANYONE)
     if isinstance(command, SetUser):
-        state.users.set(changes.rights, command.name, parameters(command.content), exists=command.exists)
+        text = parameters(command.content)
+        if state.cluster_version < VERSION_4 and has_new_settings(text):
+            raise Refused(Invalid(Reason.BAD_USER))
+        state.users.set(changes.rights, command.name, text, exists=command.exists)
     else:
         state.users.remove(changes.rights, command.name)
     state.on_rules_changed()  # The permissions decide which rules a user sees.
@@ -43,6 +47,14 @@ def set_quota(command: SetQuota, state: State) -> Work[int]:
     return 0
 
 
+def note_backup(changes: Changes) -> None:
+    """Note the date of a backup. That is the cluster's, so that no client's clock can silence the alert."""
+    if not changes.rights.may_back_up:
+        raise Refused(DENIED)
+    state = changes.state_as(Role.USER)
+    state.last_backup_us = state.date_us
+
+
 def begin_import(command: BeginImport, state: State) -> int:
     """Begin an import into an empty store, or resume it."""
     if state.unfinished_import is None:
@@ -50,6 +62,7 @@ def begin_import(command: BeginImport, state: State) -> int:
             raise Refused(WrongVersion(state.version))
         state.version = command.last_version + SKIPPED_VERSIONS
         state.history.restart(state.version + 1)
+        state.last_backup_us = 0  # A backup of the empty cluster has none of the restored files.
         state.unfinished_import = Import(command.name, state.clock_us)
     elif state.unfinished_import.backup != command.name:
         raise Refused(IMPORTING)
@@ -98,8 +111,10 @@ def end_import(command: EndImport, state: State) -> Work[int]:
         settings = ClusterSettings.parse(parameters(command.content))
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_USER)) from error
+    if state.cluster_version < VERSION_4 and settings.has_new_users:
+        raise Refused(Invalid(Reason.BAD_USER))
     if settings.users:
-        state.users.replace_all(settings.users)
+        state.users.replace_all(settings.users, settings.keys)
     for quota in settings.quotas:
         yield from state.count_quota(quota.prefix, quota.bytes_max, quota.files_max)
     for bucket in settings.rule_set.lifecycles if state.cluster_version >= VERSION_4 else ():

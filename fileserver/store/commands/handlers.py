@@ -128,6 +128,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             return admin_handlers.import_file(command, changes.state_as(Role.OPERATOR))
         case commands.EndImport():
             return admin_handlers.end_import(command, changes.state_as(Role.OPERATOR))
+        case commands.NoteBackup():
+            admin_handlers.note_backup(changes)
         case commands.Checkpoint():
             admin_handlers.checkpoint(command, changes.state_as(Role.OPERATOR))
         case commands.ReportDigest():

@@ -40,6 +40,7 @@ from fileserver.store.formats.snapshot_chunks import (
     ADMISSIONS,
     ATTRIBUTE_COLUMNS,
     ATTRIBUTES,
+    BACKUP,
     BLOBS,
     CLAIMS,
     CLIENTS,
@@ -122,6 +123,7 @@ class StoreSnapshot:
         self._clients = state.clients.copy()
         self._users = state.users.copy()
         self._admissions = state.admissions
+        self._last_backup_us = state.last_backup_us
         self._lock_chunks = lock_chunks(state.locks)
         self._limits = state.table.limits()
         self._view = state.table.view((b"",), b"")
@@ -176,6 +178,8 @@ class StoreSnapshot:
         yield from user_chunks(self._users)
         if any(self._admissions):
             yield cbor2.dumps((ADMISSIONS, *self._admissions))
+        if self._last_backup_us:
+            yield cbor2.dumps((BACKUP, self._last_backup_us))
         yield from quota_chunks(self._limits)
         yield from self._lock_chunks
         current_versions: set[int] = set()
@@ -404,6 +408,10 @@ class StoreRestore:
         require_numbers(*fields)
         self._state.admissions = Admissions(*fields)
 
+    def _read_backup(self, fields: list[Any]) -> None:
+        require_numbers(*fields)
+        (self._state.last_backup_us,) = fields
+
     def _read_quotas(self, fields: list[Any]) -> None:
         for prefix, bytes_max, files_max in fields:
             require_numbers(bytes_max, files_max)
@@ -512,6 +520,7 @@ class StoreRestore:
         CLIENTS: _read_clients,
         USERS: _read_users,
         ADMISSIONS: _read_admissions,
+        BACKUP: _read_backup,
         QUOTAS: _read_quotas,
         LEASES: _read_leases,
         CLAIMS: _read_claims,

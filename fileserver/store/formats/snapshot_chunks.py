@@ -38,6 +38,7 @@ Theory of operation
     ``TO_REWRITE``  the ids of blobs that have purged bytes between those of a file; since cluster version 4
     ``METER``       the new bytes of all commands, and how many of them are confirmed; since cluster version 4
     ``ADMISSIONS``  how often join tokens were revoked, and the last id of a server that joined; since cluster version 4
+    ``BACKUP``      the date of the last backup, if there was one; since cluster version 4
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
@@ -103,6 +104,7 @@ TO_REWRITE: Final = 72
 ROPE_PART: Final = 64
 ATTRIBUTE_COLUMNS: Final = 75
 ADMISSIONS: Final = 90
+BACKUP: Final = 80
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

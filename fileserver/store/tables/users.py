@@ -144,7 +144,7 @@ class UserTable:
         self.digest -= self.by_name.pop(name).fingerprint
         self._rights.clear()
 
-    def replace_all(self, settings: Mapping[Name, bytes]) -> None:
+    def replace_all(self, settings: Mapping[Name, bytes], keys: Mapping[Name, bytes]) -> None:
         """Replace all users by those of a backup. Nobody stays signed in."""
         new = UserTable(last_credential=self.last_credential)
         try:
@@ -153,6 +153,8 @@ class UserTable:
                 new.load(name, new.last_credential, text)
         except ValueError as error:
             raise Refused(Invalid(Reason.BAD_USER)) from error
+        for name, key in keys.items():
+            new.set_key(ALL_RIGHTS, name, key)
         if not new._has_admin_with(b"", None):
             raise Refused(Invalid(Reason.NO_ADMIN))
         self.by_name, self.last_credential, self.digest = new.by_name, new.last_credential, new.digest

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import stat
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
@@ -19,7 +20,7 @@ from fileserver.backup.new_file import new_file
 from fileserver.backup.restoring import Backup, ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
-from fileserver.backup.saving import save
+from fileserver.backup.saving import EVERYTHING, note_backup, save
 from fileserver.backup.series import locked_series
 from fileserver.backup.sources import DamagedContent
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail, warn
@@ -27,12 +28,21 @@ from fileserver.cli.fs_commands.connection import administrator, bulk_client
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal, one_line
-from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
+from fileserver.client import (
+    BadRequestError,
+    ClientError,
+    DeniedError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    UnreachableError,
+)
 from fileserver.config import Address
-from fileserver.model.errors import Reason
+from fileserver.model import queries
+from fileserver.model.errors import DENIED, Reason
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
+from fileserver.model.values import replace
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 from raftnode.network.tls.files import TlsFiles
 
@@ -108,24 +118,30 @@ def interruptible() -> Iterator[None]:
     "--keep", type=click.IntRange(min=1), metavar="N", help="Then remove all but the newest N backups in DIR."
 )
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
+@click.option("--with-keys", is_flag=True, help="Include the secret keys for S3, with which anybody can act as a user.")
 @click.pass_context
-def backup(context: click.Context, file: str | None, into: Path | None, keep: int | None, overwrite: bool) -> None:
+def backup(
+    context: click.Context, file: str | None, into: Path | None, keep: int | None, overwrite: bool, with_keys: bool
+) -> None:
     """Save all files, users and quotas of the cluster to FILE, or into DIR.
 
     The cluster keeps running. The backup has everything as it was at one moment, with versions, dates,
-    attributes and expiry. If the cluster has users, only an admin of all files can make one.
+    attributes and expiry. If the cluster has users, this needs an admin of all files or a user who was added with
+    --backup; with --with-keys, one who was added with --backup-keys.
 
     Files whose content is lost on all running servers are named and left out. The exit status is then 5.
 
-    FILE can be a pipe, or - for standard output. The summary then goes to standard error.
+    FILE can be a pipe, or - for standard output. The summary then goes to standard error. A backup into a pipe
+    doesn't count as the last backup in the status, since it may never reach a disk.
 
     With --into, the backup is a directory of plain files, and DIR/latest points to it. Content that the previous backup
     has is hard-linked, and isn't transferred.
     """
+    query = replace(EVERYTHING, with_keys=with_keys)
     if into is not None:
         if file is not None or overwrite:
             raise click.UsageError("--into always makes a new directory, so it takes neither FILE nor --overwrite")
-        _back_up_into(context, into, keep)
+        _back_up_into(context, into, keep, query)
         return
     if file is None or keep:
         raise click.UsageError("--keep needs --into DIR" if keep else "Missing argument 'FILE', or --into DIR.")
@@ -138,11 +154,13 @@ def backup(context: click.Context, file: str | None, into: Path | None, keep: in
     try:
         with (
             explained_errors(),
+            _explained_denial(query),
             bar.shown(),
             bulk_client(context) as client,
             _output_stream(file) if is_stream else new_file(Path(file), replace=overwrite) as output,
         ):
-            dump = save(client, output, bar, is_stream=is_stream)
+            dump = save(client, output, bar, query, is_stream=is_stream)
+            is_on_disk = not is_stream or _flush_if_file(output)
             head = dump.head
             if not is_stream and (dump.lost or dump.lost_versions or not head.files):
                 _keep_if_it_has_more(Path(file), dump)
@@ -152,18 +170,21 @@ def backup(context: click.Context, file: str | None, into: Path | None, keep: in
         if file in _STANDARD_OUTPUT:
             discard_output()
         fail(f"{name}: {error.strerror}", EXIT_UNWRITABLE)
+    if is_on_disk:
+        _note(context, dump)
     summary = sys.stderr if is_stream else sys.stdout
     print(one_line(f"{name}: {_described(dump, bar)}", summary), file=summary)
     _fail_if_lost([*dump.lost, *dump.lost_versions], "saved")
 
 
-def _back_up_into(context: click.Context, directory: Path, keep: int | None) -> None:
+def _back_up_into(context: click.Context, directory: Path, keep: int | None, query: queries.Dump) -> None:
     administrator(context)
     bar = Bar("saving")
     try:
         with locked_series(directory, warn) as series:
-            with explained_errors(), bar.shown(), bulk_client(context) as client:
-                saved = series.add(client, bar)
+            with explained_errors(), _explained_denial(query), bar.shown(), bulk_client(context) as client:
+                saved = series.add(client, bar, query)
+            _note(context, saved.dump)
             summary = f"{saved.path}: {_described(saved.dump, bar)}; {saved.fetched_bytes:,} bytes are new"
             print(one_line(summary, sys.stdout), flush=True)
             if keep:
@@ -171,6 +192,34 @@ def _back_up_into(context: click.Context, directory: Path, keep: int | None) -> 
     except OSError as error:
         fail(f"{directory}: {error.strerror}", EXIT_UNWRITABLE)
     _fail_if_lost([*saved.dump.lost, *saved.dump.lost_versions], "saved")
+
+
+@contextmanager
+def _explained_denial(query: queries.Dump) -> Iterator[None]:
+    try:
+        yield
+    except DeniedError as error:
+        if error.error != DENIED:
+            raise
+        what, option = ("a backup with keys", "--backup-keys") if query.with_keys else ("a backup", "--backup")
+        raise DeniedError(f"{error}; {what} needs a user with {option}, or with --admin ''") from error
+
+
+def _flush_if_file(stream: BinaryIO) -> bool:
+    """Flush a stream to disk, and return True, if it was redirected to a file."""
+    stream.flush()
+    if is_file := stat.S_ISREG(os.fstat(stream.fileno()).st_mode):
+        os.fsync(stream.fileno())
+    return is_file
+
+
+def _note(context: click.Context, dump: Dump) -> None:
+    """Update ``last_backup``. The backup is good even if that fails, as it may in a cluster that is in trouble."""
+    try:
+        with bulk_client(context) as client:
+            note_backup(client, dump)
+    except ClientError as error:
+        warn(f"warning: the backup is complete, but the cluster's status may not show it: {error}")
 
 
 def _described(dump: Dump, bar: Bar) -> str:
@@ -251,7 +300,8 @@ def restore(
 
     The days of lifecycle rules start again, and lifecycle rules whose date has passed are disabled.
 
-    If the backup has users, they replace those of the new cluster and sign in with their old tokens.
+    If the backup has users, they replace those of the new cluster and sign in with their old tokens. They have
+    their secret keys for S3 only if the backup was made with --with-keys.
 
     FILE can be a pipe, or - for standard input. A copy is kept in TMPDIR meanwhile, so that nothing is changed unless
     the backup is complete.
@@ -289,8 +339,8 @@ def restore(
         for problem in error.problems if isinstance(error, DamagedContent) and error.problems[1:] else ():
             warn(problem)
         fail(f"{name} can't be restored: {error}")
-    except ClusterTooOld:
-        fail(f"{name} has rules, which need cluster version 4: {_UPGRADE}")
+    except ClusterTooOld as error:
+        fail(f"{name} has {error}, which need cluster version 4: {_UPGRADE}")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
@@ -332,6 +382,7 @@ def _counted(settings: ClusterSettings) -> str:
     rules = len(rule_set.rules) + sum(map(len, rule_set.lifecycles.values()))
     counts = {
         "user": len(settings.users),
+        "secret key": len(settings.keys),
         "quota": len(settings.quotas),
         "rule": rules,
         "bucket configuration": len(rule_set.buckets),

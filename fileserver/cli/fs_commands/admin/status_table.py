@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -48,6 +49,7 @@ _KEYS = {"commit": "commit_index", "applied": "applied_index"}
 _TEXT_COLUMNS = frozenset({"server", "role"})
 _GAP = "  "
 _LOOKUP_SECONDS = 1.0
+_UNITS = ((86400, "day"), (3600, "hour"), (60, "minute"))
 _driver = BlockingDriver()
 
 
@@ -169,17 +171,28 @@ def table(rows: Iterable[Row], width: float) -> list[Text]:
     )
     return [
         *texts,
-        *map(Text, _kept_space(rows)),
+        *map(Text, _summary(rows)),
         *(Text(visible(str(each)), "red" if each.severity == CRITICAL else "yellow") for each in problems),
     ]
 
 
-def _kept_space(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield what kept versions take besides the files, according to the server that has applied the most."""
+def _summary(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield what kept versions take, and the last backup, according to the server that has applied the most."""
     statuses = [row.status for row in rows if not isinstance(row.status, str)]
-    space = max(statuses, key=lambda status: status.get("applied_index") or 0, default={}).get("space", {})
+    newest = max(statuses, key=lambda status: status.get("applied_index") or 0, default={})
+    space = newest.get("space", {})
     if versions := space.get("kept_versions"):
         yield f"kept versions: {versions}, with {space['kept_bytes']} bytes"
+    if date := newest.get("last_backup"):
+        made = datetime.fromisoformat(date)
+        age = datetime.fromisoformat(newest["date"]) - made  # This machine's clock may be wrong.
+        yield f"last backup: {_roughly(age.total_seconds())} ago, at {made:%Y-%m-%d %H:%M:%S} UTC"
+
+
+def _roughly(seconds: float) -> str:
+    size, unit = next((each for each in _UNITS if seconds >= 2 * each[0]), (1, "second"))
+    count = max(int(seconds // size), 0)
+    return f"{count} {unit}{'s' * (count != 1)}"
 
 
 def _cells(row: Row) -> dict[str, str]:

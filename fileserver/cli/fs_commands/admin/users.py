@@ -27,6 +27,7 @@ from fileserver.host.programs import as_typed
 from fileserver.model.users import ANYONE
 
 _ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
+_FOR_BACKUPS: Final = ("backup", "backup_keys")
 
 
 def _prefixes(level: str, meaning: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -45,6 +46,8 @@ def _permissions(command: Callable[..., None]) -> Any:
     @_prefixes("read", "read")
     @_prefixes("write", "read and write")
     @_prefixes("admin", "read and write, and manage the users of,")
+    @click.option("--backup", is_flag=True, help="Let the user make backups, which have all files.")
+    @click.option("--backup-keys", is_flag=True, help="The same, with everybody's secret keys for S3.")
     @click.option(
         "--requests", type=PlainNumber(), metavar="N", help="Requests per second, through each server; 0: any number."
     )
@@ -52,6 +55,7 @@ def _permissions(command: Callable[..., None]) -> Any:
     def with_permissions(*arguments: Any, requests: int | None, **others: Any) -> None:
         given = {level: others.pop(level) for level in ("read", "write", "admin")}
         permissions: dict[str, Any] = {level: [*map(os.fsencode, prefixes)] for level, prefixes in given.items()}
+        permissions |= {level: others.pop(level) for level in _FOR_BACKUPS}
         if requests is not None:
             permissions["requests_per_second"] = requests
         command(*arguments, permissions=permissions, **others)
@@ -100,6 +104,10 @@ def users(context: click.Context, as_json: bool) -> None:
             _list_users(client, as_json)
 
 
+def _as_row(user: User) -> dict[str, Any]:
+    return {key: value for key, value in attrs.asdict(user).items() if value or key not in _FOR_BACKUPS}
+
+
 def _list_users(client: Client, as_json: bool) -> None:
     found, public = client.users.list(), list[tuple[str, bytes]]()
     with suppress(DeniedError):  # A user without any permission can still list itself.
@@ -107,9 +115,9 @@ def _list_users(client: Client, as_json: bool) -> None:
     if is_terminal(sys.stdout) and not found:
         click.echo("there are no users: everybody may do everything", err=True)
     if as_json:
-        rows = {user.name: attrs.asdict(user) for user in found}
+        rows = {user.name: _as_row(user) for user in found}
         for level, prefix in public:
-            anyone = rows.setdefault(_ANYONE.name, attrs.asdict(_ANYONE))
+            anyone = rows.setdefault(_ANYONE.name, _as_row(_ANYONE))
             anyone[level] = (*anyone.get(level, ()), prefix)
         for row in rows.values():
             print_json(**row)
@@ -118,6 +126,8 @@ def _list_users(client: Client, as_json: bool) -> None:
         for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
             for prefix in prefixes:
                 print(user.name, level, shown_prefix(prefix))
+        if user.backup:
+            print(user.name, "backup-keys" if user.backup_keys else "backup")
         if user.requests_per_second:
             print(user.name, "requests", user.requests_per_second)
     for level, prefix in public:
@@ -156,7 +166,7 @@ def add(context: click.Context, name: str, certificate: bool, permissions: dict[
 def change(context: click.Context, name: str, permissions: dict[str, Any]) -> None:
     """Replace the permissions of a user. The token stays the same."""
     if not any(permissions.values()) and "requests_per_second" not in permissions:
-        raise click.UsageError("say what the user may do, with --read, --write, --admin or --requests")
+        raise click.UsageError("say what the user may do, with --read, --write, --admin, --backup or --requests")
     with connected(context) as client:
         client.users.change(name, **permissions)
 

@@ -1,7 +1,7 @@
 /** The table of servers. */
 
 import { element, fill } from "../parts/elements.js";
-import { count, milliseconds, plural, size } from "../parts/format.js";
+import { count, milliseconds, plural, roughly, size } from "../parts/format.js";
 import { isUp } from "../health.js";
 
 const COLUMNS = ["Server", "State", "Behind", "Disk write", "Disk free", "Memory free"];
@@ -69,6 +69,13 @@ function space(resource, isFull) {
 /** Describe what is stored. */
 export function contents({ files, bytes, version }) {
   return `${plural(files, "file")} · ${size(bytes)} · ${count(version)} changes so far`;
+}
+
+/** Say how old the last backup is, by the cluster's date. Servers before release 0.5.0 don't know. */
+export function lastBackup({ last_backup: made, date }) {
+  if (made === undefined) return "";
+  if (made === null) return "No backup yet";
+  return `Last backup ${roughly(Math.max(0, Date.parse(date) - Date.parse(made)) / 1000)} ago`;
 }
 
 /** Describe what else takes space. Servers before release 0.4.0 don't say. */

@@ -6,7 +6,7 @@ import { element, fill, setText } from "../parts/elements.js";
 import { milliseconds, rate } from "../parts/format.js";
 import { Chart } from "./chart.js";
 import { ProblemList } from "./problems.js";
-import { ServerTable, contents, overhead } from "./servers.js";
+import { ServerTable, contents, lastBackup, overhead } from "./servers.js";
 
 export class OverviewView {
   #page;
@@ -16,6 +16,7 @@ export class OverviewView {
   #detail = element("p", {});
   #contents = element("p", { class: "hint" });
   #overhead = element("p", { class: "hint" });
+  #backup = element("p", { class: "hint" });
   #hero = element(
     "section",
     { class: "hero" },
@@ -56,6 +57,7 @@ export class OverviewView {
         element("div", { class: "charts" }, this.#requests.element, this.#times.element),
         this.#servers.element,
         this.#overhead,
+        this.#backup,
       ),
     );
     page.cluster.addEventListener("change", () => this.show(), { signal: this.#closed.signal });
@@ -79,6 +81,7 @@ export class OverviewView {
       .reduce((one, other) => ((other?.version ?? -1) > (one?.version ?? -1) ? other : one));
     setText(this.#contents, newest ? contents(newest) : "");
     setText(this.#overhead, newest ? overhead(newest) : "");
+    setText(this.#backup, newest ? lastBackup(newest) : "");
     this.#requests.show(samples);
     this.#times.show(samples);
     this.#servers.show(state.servers, leader, this.#page.servers.currentId);

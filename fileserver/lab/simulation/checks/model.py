@@ -167,6 +167,7 @@ class FilesModel:
         """For the same reason, it may drop what these changes have deleted."""
         self.cluster_version = PREVIOUS_VERSION
         self.clock_us = 0
+        self.last_backup_us = 0
         self.first_date_us = self.first_date_index = 0
         """The first batch with a date. Files without one are shown with that date."""
         self.past: defaultdict[bytes, list[FileState]] = defaultdict(lambda: [NEVER_WAS])
@@ -492,6 +493,8 @@ class FilesModel:
                 return self.users.set(command.name, is_new=not command.exists, text=bytes_in(command))
             case c.RemoveUser():
                 return self.users.remove(command.name)
+            case c.NoteBackup():
+                self.last_backup_us = self._date_us
             case c.SetBucket():
                 return self._set_bucket(command)
             case c.SetTags():

@@ -101,7 +101,7 @@ def _check_instants(new: Store, model: FilesModel) -> None:
 
 def _beyond_the_model(store: Store, jump: object) -> object:
     """Return what the model doesn't have in full, so that it has to be compared with the old cluster."""
-    users = {name: user.settings for name, user in store.users.by_name.items()}
+    users = {name: (user.settings, user.key) for name, user in store.users.by_name.items()}
     quotas = sorted((it.prefix, it.bytes_max, it.files_max, it.used_files) for it in store.quotas)
     dates = [(row.since_us, row.until_us) for row in store.kept.index.all_rows()]
     rule_set = store.kept.rules.rule_set()

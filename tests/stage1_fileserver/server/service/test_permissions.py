@@ -122,6 +122,7 @@ REQUESTS = {
     b"checkpoint": b"checkpoint now",
     b"compare": b"compare now 5",
     b"backup": b"backup",
+    b"note-backup": b"note-backup",
     b"import": b"import backup 5",
     b"import-file": b"import-file x 1 1\r\nx\r\n",
     b"import-end": b"import-end backup 0\r\n\r\n",
@@ -437,3 +438,68 @@ def test_quotas_are_listed_with_what_is_used(root: Client) -> None:
     assert ask(root, b"set-quota 100 3 conf/") == OK
     assert ask(root, b"quotas") == b"QUOTAS 16\r\n100 3 2 2 conf/\n\r\n"
     assert ask(root, b"set-quota 1000000000001 3").startswith(b"ERR_CMD_ERR a quota is at most")
+
+
+# Users for backups
+
+KEY = b"0123456789abcdef0123"
+
+
+def backup_user(root: Client, level: bytes = b"backup") -> Client:
+    assert ask(root, b"set-key root 20\r\n%b\r\n" % KEY) == OK
+    assert ask(root, user(b"add-user", b"job", level)) == OK
+    return signed_in(root.server, b"job")
+
+
+@pytest.mark.parametrize("level", [b"backup", b"backup-keys"])
+def test_a_backup_user_can_make_backups_and_nothing_else(root: Client, level: bytes) -> None:
+    job = backup_user(root, level)
+    for command in (b"backup", b"export-all", b"salvage-all", b"salvage 1"):
+        assert ask(job, command) == ask(root, command)
+        assert KEY not in ask(job, command)
+    before = root.backend.store.state_hash()
+    others = REQUESTS | FILE_CHANGES | WITH_UPLOAD | WITH_RULES | FOR_MOUNTS | FOR_THE_GATEWAY | {b"stop": b"stop"}
+    for command in others.keys() - {b"backup", b"export-all", b"salvage-all", b"note-backup", b"users", b"entry"}:
+        assert ask(job, others[command]).endswith(DENIED), command
+    assert ask(job, user(b"change-user", b"job", b"admin")) == DENIED
+    assert root.backend.store.state_hash() == before
+
+
+def test_the_hash_in_a_backup_is_no_token(root: Client) -> None:
+    hashed = hash_token(b"salt", b"token-of-root")
+    assert hashed in ask(backup_user(root), b"backup")
+    assert not root.backend.store.users.sign_in(b"root", hashed)
+
+
+def test_keys_need_their_own_permission(root: Client, events: list[tuple[str, dict[str, str]]]) -> None:
+    job = backup_user(root)
+    events.clear()
+    assert ask(job, b"salvage-all 1 1") == DENIED
+    assert b"key root %b\n" % KEY in ask(root, b"salvage-all 1 1")
+    assert ask(root, b"change-user job 11\r\nbackup-keys\r\n") == OK
+    assert KEY in ask(job, b"salvage-all 1 1")
+    assert KEY not in ask(job, b"salvage-all 1")
+    assert ask(job, b"note-backup") == OK
+    assert [(event, details["user"]) for event, details in events] == [
+        ("denied", "job"),
+        ("backup with keys begun", "root"),
+        ("user set", "root"),
+        ("backup with keys begun", "job"),
+        ("backup begun", "job"),
+        ("backup completed", "job"),
+    ]
+
+
+def test_the_admin_of_a_folder_neither_makes_nor_takes_over_a_backup_user(root: Client) -> None:
+    assert ask(root, user(b"add-user", b"job", b"read conf/", b"backup")) == OK
+    assert ask(root, user(b"add-user", b"boss", b"admin conf/", b"read")) == OK
+    boss = signed_in(root.server, b"boss")
+    assert ask(boss, user(b"add-user", b"eve", b"backup")) == ask(boss, user(b"change-user", b"job")) == DENIED
+    assert ask(boss, b"backup") == ask(boss, b"note-backup") == DENIED
+    assert ask(root, user(b"add-user", b"eve", b"backup conf/")).startswith(b"ERR_CMD_ERR these aren't the settings")
+
+
+def test_released_clients_can_list_a_backup_user(root: Client) -> None:
+    job = backup_user(root)
+    assert ask(job, b"users") == b"USERS 10\r\njob token\n\r\n"
+    assert ask(job, b"users 1") == b"USERS 21\r\njob backup\njob token\n\r\n"
