@@ -56,8 +56,8 @@ class AgedCluster(Cluster):
         """The token of ``root``."""
         self.variables = {"XDG_STATE_HOME": "/dev/null"}  # As for a service: other machines can't find the server.
 
-    async def age(self, previous_release: Path) -> None:
-        """Go through the cluster's past, and leave its servers running."""
+    async def age_until_upgrade(self, previous_release: Path) -> None:
+        """Go through the cluster's early past, and leave its servers running the previous release."""
         unpack(_FIRST_RELEASE, self.directory)
         self.configure(1, 2, 3)
         self.checkout = previous_release
@@ -76,6 +76,9 @@ class AgedCluster(Cluster):
         assert await self.exit_status(1) == 0
         await self.shorten_logs()
 
+    async def age(self, previous_release: Path) -> None:
+        """Go through the cluster's whole past, and leave its servers running."""
+        await self.age_until_upgrade(previous_release)
         self.checkout = ROOT
         self.make_certificates(self.certificates)
         for allow_plain in (True, False):
