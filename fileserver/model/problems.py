@@ -118,6 +118,8 @@ def _serving(status: Status, server: str) -> _Found:
         yield "behind", f"{server} can't serve: {failure}", _MAKE_ROOM if status.get("disk_full") else _CATCH_UP
     elif (entries := status.get("behind_entries", 0)) > BEHIND_ENTRIES_MAX:
         yield "behind", f"{server} is {entries:,} log entries behind", _CATCH_UP
+    elif status.get("awaits_vote"):
+        yield "behind", f"{server} has joined, but has no vote yet", "Wait. If that lasts, see the leader's server.log."
     elif status.get("may_have_forgotten"):
         yield "behind", f"{server} began without data, so its vote doesn't count yet", "Start all other servers."
 

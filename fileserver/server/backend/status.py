@@ -69,6 +69,7 @@ def status_of(
         **usage,
         "space": _space_of(store, node),
         "content": _content_of(blobs),
+        "awaits_vote": config.wants_vote and raft.server_id not in raft.configuration.electors,
         "members_index": node.members_index,
         "servers": servers,
         "refusals": [{"id": server_id, "why": why} for server_id, why in sorted(node.inbox.refusals.items())],

@@ -31,6 +31,7 @@ CASES = [
     ({"failure": "fetching", "content": {"missing_bytes": 1}}, "behind", "it has 1 MiB of content left"),
     ({"behind_entries": 1001}, "behind", "1,001 log entries"),
     ({"may_have_forgotten": True}, "behind", "its vote doesn't count"),
+    ({"awaits_vote": True}, "behind", "has no vote yet"),
     ({"read_only": True}, "read_only", "refuses changes"),
     ({"disk_full": True}, "disk_full", "the disk of server 2 is full"),
     ({"disk_full": True, "bytes": 1 << 20, "space": {"kept_bytes": 5 << 20}}, "disk_full", "than the files (5 MiB)"),
