@@ -23,6 +23,7 @@ from fileserver.server.directory import members_file, new_cluster
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.members_file import Members, first_members
+from fileserver.setup.directory import AUTHORITY_KEY_NAME
 from raftnode.network.tls.files import CertificateError, TlsFiles
 from raftnode.storage.errors import DirectoryInUse, DiskFull, StorageError, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
@@ -87,11 +88,20 @@ def recover(
             f"content is missing for {len(lost)} path{'s' if len(lost) > 1 else ''}: copy the files that "
             f"{as_typed(f'bin/fileserver check {directory}')} names from another server's content/ before you erase it"
         )
+    _say_what_follows(directory, server)
+
+
+def _say_what_follows(directory: Path, server: int) -> None:
+    parent = directory.absolute().parent
+    if (parent / AUTHORITY_KEY_NAME).exists():
+        print(f"start it as before, or with {as_typed(f'bin/fileserver --dir {parent}')}")
+        print(f"move the whole directory away on every other machine, and use {as_typed('bin/fileserver join')} there")
+        return
     start = as_typed(f"bin/fileserver --config cluster.json --id {server} --dir {directory}")
     print(f"start it with {start}\nand add others with {as_typed('bin/fs members add')}")
     print("these have to start with empty directories")
     print('set "new_cluster": false in every cluster.json, so that no empty server starts another cluster')
-    old = [str(path) for path in servers_in(directory.absolute().parent) if path != directory.absolute()]
+    old = [str(path) for path in servers_in(parent) if path != directory.absolute()]
     if old:
         print(f"first move these away, which belong to the old cluster: {', '.join(old)}")
 

@@ -210,3 +210,20 @@ def test_a_cluster_that_was_configured_by_hand_has_no_tokens(site):
     (first.directory / "cluster.json").write_text(json.dumps(config))
     first.start()
     assert "add servers to this one with members add" in one_line(site.fs(first, "members", "invite"))
+
+
+def test_machines_join_again_after_a_lost_majority(site):
+    first, second = site.machines[:2]
+    site.found().start()
+    assert second.prepare("join", site.join_token).returncode == 0
+    second.start()
+    until(lambda: site.fs(first, "health").returncode == 0, PATIENCE_SECONDS)
+    assert [each["voter"] for each in second.status()["servers"]] == [True, True]
+    first.kill()
+    second.kill()
+    shutil.rmtree(first.directory)
+    assert "use bin/fileserver join there" in invoke("fileserver", "recover", second.directory, "--yes").stdout.decode()
+    second.start()
+    assert first.prepare("join", site.invite(second)).returncode == 0
+    first.start()
+    second.wait_for_voters(2, 3)
