@@ -52,7 +52,7 @@ SECTIONS: Final = {
     "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
     "Users and security": ("users", "quota", "certificates"),
-    "The cluster": ("status", "health", "members", "leader", "verify", "stop"),
+    "The cluster": ("status", "health", "top", "members", "leader", "verify", "stop"),
     "The shell": ("completion",),
 }
 """How the help groups the commands."""
@@ -64,6 +64,7 @@ MODULES: Final = {
     "admin.leader": ("leader",),
     "admin.members": ("members",),
     "admin.stop": ("stop",),
+    "admin.top": ("top",),
     "admin.users": ("quota", "users"),
     "admin.verify": ("verify",),
     "completion": ("complete", "completion"),

@@ -16,6 +16,7 @@ import attrs
 
 from fileserver.config import parse_config
 from fileserver.gateway.http.guard import Guard
+from fileserver.gateway.http.ledger import Ledger
 from fileserver.gateway.http.metrics import HttpMetrics
 from fileserver.gateway.http.port import Port
 from fileserver.gateway.http.tls import follow_certificates
@@ -59,9 +60,10 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         config, server_id, upstreams, guard, probes.answer, encryption.dialling("client") if encryption else None
     )
     limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
-    http_port = Port(rest, limits, metrics.http, tls.get("http"))
+    ledger = Ledger(partial(_report, writer))
+    http_port = Port(rest, limits, metrics.http, tls.get("http"), ledger)
     s3 = S3Api(config, s3_upstreams(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
-    s3_port = Port(s3, limits, metrics.s3, tls.get("s3"))
+    s3_port = Port(s3, limits, metrics.s3, tls.get("s3"), ledger)
 
     async def follow_server() -> None:
         with suppress(ConnectionError):  # The server was killed before it had read everything.
@@ -82,3 +84,9 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     )
     for task in tasks:
         task.cancel()
+
+
+def _report(writer: asyncio.StreamWriter, line: bytes) -> None:
+    """Send a line to the server process, unless that hangs: the lines would then pile up in memory."""
+    if not writer.transport.get_write_buffer_size():
+        writer.write(line + b"\n")

@@ -76,10 +76,18 @@ class _Sender:
             for is_counted in (True, False)
         )
         self.credential: Final = credential
+        self._user = (user or certified_user).decode("utf-8", "backslashreplace")
+        self._claimed_user = sign_in and sign_in.name
         self.is_anonymous: Final = principal == Principal(address)
         self.made_at: Final = time.monotonic()
         self.was_used = True
         self.is_retired = False
+
+    def user(self) -> str:
+        """Return the principal's user. A name beside a token counts only once the server has accepted that token."""
+        if self._claimed_user and self.counted.servers.has_greeted:
+            self._user, self._claimed_user = self._claimed_user.decode("utf-8", "backslashreplace"), None
+        return self._user
 
     def retire(self) -> None:
         """Keep no idle connections from now on. Requests may still use the sessions, and call this again."""
@@ -91,13 +99,14 @@ class _Sender:
 class Upstream:
     """The server as one HTTP request sees it. Its methods raise ClientError. Close it at the end."""
 
-    __slots__ = ("_anonymous_readers", "_download", "_next", "_sender", "author", "blob_directory")
+    __slots__ = ("_anonymous_readers", "_download", "_next", "_sender", "author", "blob_directory", "user")
 
     def __init__(self, sender: _Sender, blob_directory: Path | None, anonymous_readers: set[Upstream]) -> None:
         self._anonymous_readers: Final = anonymous_readers
         self.blob_directory: Final = blob_directory
         self.author: Author | None = None
         """The author of the changes, if the sender has named one. The name of a user takes precedence."""
+        self.user: Final = sender.user
         self._sender: Final = sender
         self._next: Session = sender.counted
         self._download: Download | None = None

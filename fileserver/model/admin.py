@@ -54,4 +54,9 @@ class Join:
     document: bytes
 
 
-AdminRequest: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare | Invite | Join
+@value
+class Top:
+    """Ask who has used this server lately (:mod:`fileserver.server.service.activity`). The answer is a JSON object."""
+
+
+AdminRequest: TypeAlias = Top | Stop | ChangeMembers | MoveLeader | Compare | Invite | Join

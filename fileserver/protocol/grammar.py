@@ -398,6 +398,7 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("invite <seconds>", admin.Invite, seconds=SECONDS),
     Rule("revoke-invitations", commands.RevokeInvitations, once=True),
     Rule("join <ticket> <numbytes>", admin.Join, ticket=WORD, document=NUMBYTES, content_bytes_max=_JOIN_BYTES_MAX),
+    Rule("top", admin.Top),
     Rule("leader <id>", admin.MoveLeader, server_id=SERVER_ID),
     Rule("checkpoint <name>", commands.Checkpoint, name=CLIENT),
     Rule("compare <name> <digest>", admin.Compare, name=CLIENT, digest=WORD),

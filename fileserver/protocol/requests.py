@@ -47,6 +47,10 @@ class Trailer:
     """A JSON object, as :func:`fileserver.protocol.details.encode_attributes` returns it."""
 
 
+MOUNT_MARK: Final = b"(mount)"
+"""A mount introduces itself with this name before its real one, which tells ``top`` what kind of client it is."""
+
+
 @value
 class Introduce:
     """Record the following changes under this name."""

@@ -176,6 +176,7 @@ async def serve(
             Metrics(config, backend, node, storage, transport, clients, encryption, node.raft.current_term).text,
             clients.serve,
             encryption,
+            service.activity.add_from_gateway,
         )
         _report_rules(store, gateway)
 

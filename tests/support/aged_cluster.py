@@ -109,7 +109,11 @@ class AgedCluster(Cluster):
         tls = {"cert": "server-{id}.pem", "key": "server-{id}.key", "ca": "ca.pem"}
         document = configuration(self.port(1), max(servers), snapshot_log_bytes=1 << 20, history_bytes=200_000)
         document |= {
-            "servers": [each for each in document["servers"] if each["id"] in servers],
+            "servers": [
+                each | {"s3": f"127.0.0.1:{self.port(each['id']) + 300}"}
+                for each in document["servers"]
+                if each["id"] in servers
+            ],
             "allow_stop": True,
             "new_cluster": False,
         }

@@ -27,6 +27,8 @@ from fileserver.client.options import Options as ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.mount.fuse.mounting import LostWritesError, MountError, check_system, checked_directory
 from fileserver.mount.options import Options
+from fileserver.protocol.fields import NOBODY
+from fileserver.protocol.requests import MOUNT_MARK, Introduce
 
 _DISK_TEMPORARY: Final = "/var/tmp"
 """Unlike /tmp, this is hardly ever in memory."""
@@ -99,6 +101,7 @@ async def _serve(client: ClientOptions, options: Options, directory: Path) -> No
     from fileserver.mount.fuse.serving import Mount  # noqa: PLC0415 - the help needn't wait for this
 
     session = asyncio_session(client)
+    session.servers.greeting = [Introduce(MOUNT_MARK), Introduce(session.name or NOBODY)]
     try:
         served = Mount(session, options, directory)
         hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]  # nohup ignores it.

@@ -39,6 +39,8 @@ class Servers:
         self._driver: Final = driver
         self._auth: Final = auth
         self.greeting = greeting
+        self.has_greeted = False
+        """Whether any server has accepted the credentials and the greeting."""
         self._given: Final = self.addresses
         self._members: frozenset[Address] = frozenset()
         self._members_index = 0
@@ -64,6 +66,7 @@ class Servers:
         except BaseException:
             connection.close()
             raise
+        self.has_greeted = True
         return connection
 
     def avoid(self, connection: Connection) -> None:

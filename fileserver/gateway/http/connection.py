@@ -20,6 +20,7 @@ from typing import Final, NamedTuple, cast
 import attrs
 
 from fileserver.client.errors import ClientError
+from fileserver.gateway.http.ledger import REFUSALS, Ledger
 from fileserver.gateway.http.messages import Api, IncompleteBody, Request, Response
 from fileserver.gateway.http.metrics import RequestCounts
 from fileserver.gateway.http.tls import Handshake
@@ -49,6 +50,7 @@ class Shared:
     api: Api
     limits: ConnectionLimits
     counts: RequestCounts
+    ledger: Ledger
     connections: set[Connection] = attrs.field(factory=set)
     """The connections that are open, or whose last request is still being executed."""
     idle: dict[Connection, None] = attrs.field(factory=dict)
@@ -98,6 +100,8 @@ class Connection(asyncio.Protocol):
         self._has_eof = self._is_lost = False
         self._is_last = False  # Close after the current response.
         self._is_reading = self._is_writable = True
+        self._request: Request | None = None  # While it is being answered.
+        self._uncounted_bytes = self._uncounted_requests = 0
 
     # Called by the transport
 
@@ -123,6 +127,7 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""
         parser, was_in_head = self._parser, self._parser.is_in_head
+        self._uncounted_bytes += len(data)
         self._parse(data)
         if parser.requests or parser.failure or (parser.is_in_head and not was_in_head):
             self._wake()
@@ -171,6 +176,18 @@ class Connection(asyncio.Protocol):
             return
         self._parser.stop(Problem(HTTPStatus.REQUEST_TIMEOUT, why))
         self._wake()
+
+    def count_transfer(self) -> None:
+        """Count a long upload or download while it runs."""
+        request = self._request
+        if request and self._uncounted_bytes and (self._state is _State.STREAMING or not request.has_arrived):
+            self._count(request.user(), 0)
+
+    def _count(self, user: str, status: int) -> None:
+        shared = self._shared
+        who = user, "", self._client.address, shared.counts.label
+        shared.ledger.add(who, self._uncounted_requests, self._uncounted_bytes, status in REFUSALS)
+        self._uncounted_bytes = self._uncounted_requests = 0
 
     def _end_silence(self) -> None:
         if self._state is _State.CLOSING:
@@ -301,6 +318,8 @@ class Connection(asyncio.Protocol):
                     shared.counts.add("other", response.status, monotonic_ns())
                     content = b"" if parser.is_head_request else cast("bytes", response.body)
                     self._write(head_of(response, ["Connection: close"]) + content)
+                    self._uncounted_requests = 1
+                    self._count("", response.status)
                     await self._linger(LINGER_SECONDS)
                 elif self._has_eof:
                     break
@@ -359,6 +378,7 @@ class Connection(asyncio.Protocol):
         )
         self._state, self._deadline = _State.ANSWERING, math.inf
         shared.counts.active += 1
+        self._request, self._uncounted_requests, status = request, 1, 0
         try:
             try:
                 if not self._is_admitted:
@@ -370,10 +390,12 @@ class Connection(asyncio.Protocol):
                     self._count_unread(request, len(response.body))
             except Exception as error:  # noqa: BLE001 - the API knows what to say
                 response = shared.api.error_response(error, request)
-            shared.counts.add(method, response.status, began_ns)
+            shared.counts.add(method, status := response.status, began_ns)
             await self._send(head, response)
         finally:
             shared.counts.active -= 1
+            self._request = None
+            self._count(request.user(), status)
             for cleanup in request.cleanups:
                 cleanup()
         while not self._is_writable:
@@ -445,4 +467,5 @@ class Connection(asyncio.Protocol):
         if self._transport.is_closing():
             self._is_last = True
         else:
+            self._uncounted_bytes += len(data)
             self._transport.write(data)

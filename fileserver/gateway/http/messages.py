@@ -55,6 +55,8 @@ class Request:
     """The CORS rules of the bucket, once they have been looked up for this request; empty if it has none."""
     cleanups: list[Callable[[], None]] = attrs.field(factory=list)
     """Called when the response has been sent, or can't be."""
+    user: Callable[[], str] = str
+    """Returns the user that the sender has proved to be so far, or nothing."""
 
     @property
     def resource(self) -> bytes:

@@ -30,6 +30,7 @@ class RequestCounts:
         """``protocol`` is part of the metrics' names."""
         self.active = 0
         self._protocol: Final = protocol
+        self.label: Final = protocol.lower()
         self._responses: Final[Counter[tuple[str, int]]] = Counter()
         self._times: Final[defaultdict[str, Histogram]] = defaultdict(partial(Histogram, BOUNDS_US))
 
@@ -41,7 +42,7 @@ class RequestCounts:
 
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics."""
-        prefix, over = f"quintet_{self._protocol.lower()}", f"over {self._protocol}"
+        prefix, over = f"quintet_{self.label}", f"over {self._protocol}"
         responses = CounterMetricFamily(f"{prefix}_responses", f"Responses {over}.", labels=["method", "code"])
         for (method, code), count in self._responses.items():
             responses.add_metric([method, str(code)], count)

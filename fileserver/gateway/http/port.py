@@ -11,6 +11,7 @@ from time import monotonic
 from typing import Final
 
 from fileserver.gateway.http.connection import Connection, Shared
+from fileserver.gateway.http.ledger import Ledger
 from fileserver.gateway.http.messages import Api
 from fileserver.gateway.http.metrics import RequestCounts
 from fileserver.gateway.http.tls import HttpsAcceptor
@@ -25,8 +26,15 @@ _CHECK_SECONDS: Final = 0.25
 class Port:
     """Serves an API on listening sockets."""
 
-    def __init__(self, api: Api, limits: ConnectionLimits, counts: RequestCounts, tls: TlsPort | None = None) -> None:
-        self._shared: Final = Shared(api, limits, counts)
+    def __init__(
+        self,
+        api: Api,
+        limits: ConnectionLimits,
+        counts: RequestCounts,
+        tls: TlsPort | None = None,
+        ledger: Ledger | None = None,
+    ) -> None:
+        self._shared: Final = Shared(api, limits, counts, ledger or Ledger())
         self._tls: Final = tls
 
     async def serve(self, listeners: Sequence[socket.socket], stop: asyncio.Event, last_seconds: float) -> None:
@@ -59,3 +67,4 @@ class Port:
             await asyncio.sleep(_CHECK_SECONDS)
             for each in self._shared.connections:
                 each.check_deadline(now)
+                each.count_transfer()

@@ -120,6 +120,7 @@ class RestApi:
             raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, why, allow)
         upstream = self._upstreams.open(principal_of(request))
         request.cleanups.append(upstream.close)
+        request.user = upstream.user
         try:
             return await handlers[method](request, upstream)
         except DeniedError as error:

@@ -154,6 +154,7 @@ class S3Api:
         await form.receive_fields(ConnectionLimits.of(self._config).head_seconds)
         sender = await self._authenticator.authenticate_form(request, form_signature(form.fields))
         request.cleanups.append(sender.upstream.close)
+        request.user = sender.upstream.user
         call = S3Call(request, sender, self._config, Location.parse(request.resource), {}, self._rules)
         await cross_site.admit(call)
         return await post_object(call, form)
@@ -161,6 +162,7 @@ class S3Api:
     async def _execute(self, request: Request, *, fresh: bool) -> Response:
         sender = await self._authenticator.authenticate(request, fresh=fresh)
         request.cleanups.append(sender.upstream.close)
+        request.user = sender.upstream.user
         query = _parse_query(request.raw_query) if request.raw_query else {}
         call = S3Call(request, sender, self._config, Location.parse(request.resource), query, self._rules)
         if request.is_from_other_site:

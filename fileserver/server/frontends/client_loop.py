@@ -34,6 +34,7 @@ from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.socket_connection import ClientSocket, SocketConnection
 from fileserver.server.service.service import Service
+from fileserver.server.service.tally import RELAYED
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.polling import READABLE, WRITABLE
 from raftnode.network.tls.tls_socket import RECORD_BYTES_MAX, TlsSocket
@@ -151,6 +152,7 @@ class ClientLoop:
         # A system call leaves the processor's caches cold, so the requests are handled after all of these calls.
         for connection, data in self._receive(ready):
             connection.received_at, conversation = now, connection.conversation
+            conversation.tally.size_bytes += len(data)
             conversation.receive(data)
             if conversation.input.is_unparsed or not data:  # The conversation may not want more.
                 self._updated.append(connection.fd)
@@ -200,6 +202,7 @@ class ClientLoop:
             if not data:
                 break
             has_come, connection.received_at = True, self._now
+            conversation.tally.size_bytes += len(data)
             conversation.receive(data)
         self._updated.append(connection.fd)
         return has_come
@@ -244,6 +247,7 @@ class ClientLoop:
                     self._drop(connection)
                     continue
                 output.sent(size)
+                conversation.tally.size_bytes += size
                 if size or not connection.mask & WRITABLE:
                     connection.sent_at = self._now
             if output.is_closed and not output.unsent_bytes:
@@ -289,6 +293,7 @@ class ClientLoop:
         conversation = connection.conversation
         assert isinstance(conversation, LineConversation), "no listener has accepted it"
         connection.is_relayed = conversation.is_relayed = True
+        conversation.tally.protocol = RELAYED
         if self._is_stopping:
             conversation.end_with(STOPPING)
 

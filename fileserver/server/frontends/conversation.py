@@ -19,20 +19,34 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
-from typing import Final, Generic, TypeAlias
+from typing import ClassVar, Final, Generic, TypeAlias
 
-from fileserver.model.commands import Proposal, Result
-from fileserver.model.errors import Denied, Error, Failure, NotApplied, OutcomeUnknown, Reason, invalid
+from fileserver.model.commands import Aborted, Proposal, Result
+from fileserver.model.errors import (
+    DENIED,
+    Busy,
+    Denied,
+    Error,
+    Failure,
+    Invalid,
+    NotApplied,
+    OutcomeUnknown,
+    Reason,
+    invalid,
+)
 from fileserver.model.users import Author
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Output, Reply, as_whole
+from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.scheduler import BUDGET_MAX, LIGHT_COST_MAX, QUERY_COST, Account
 from fileserver.server.service.service import Service
 from fileserver.server.service.staging import Staging
 from fileserver.server.service.staging_memory import MEMORY_FULL
+from fileserver.server.service.tally import Tally
 
 SIGN_IN_FIRST: Final = Denied(Reason.SIGN_IN_FIRST)
+_REFUSALS: Final = (Denied, Busy, NotApplied, Invalid)
 _UNREADABLE: Final = NotApplied(Reason.CONTENT_DAMAGED)
 _EARLIER_TIMEOUT: Final = NotApplied(Reason.EARLIER_TIMEOUT)
 
@@ -48,6 +62,8 @@ def discard(_data: bytes) -> None:
 
 class Conversation(Generic[RequestT]):
     """One client's conversation. It is a `Caller` of the service; each protocol has a subclass."""
+
+    PROTOCOL: ClassVar[str]
 
     def __init__(self, service: Service, parser: InputBuffer, notify: Callable[[], None], address: str) -> None:
         """``notify`` tells the owner that there is output, or that the conversation waits for something else now."""
@@ -65,6 +81,8 @@ class Conversation(Generic[RequestT]):
         self._last_reply: bytes | None = None  # Set while the conversation is ending.
         self.stops_server = False
         """Whether the server is to stop after the last reply."""
+        self.tally: Final = Tally(self.PROTOCOL, self._queries)
+        service.activity.add(self)
 
     # What each protocol defines
 
@@ -175,8 +193,8 @@ class Conversation(Generic[RequestT]):
     def _propose_staging(self, staging: Staging, proposal: Proposal) -> None:
         """Execute the proposal that the staging was opened for, as a group of its own."""
         self.input.staging, self._in_flight = staging if staging.is_reusable else None, 1
-        if self.author is not None and self.author.credential:
-            self._service.access.counts.changes[self.author.name] += 1
+        self.tally.changes += 1
+        self._service.activity.add_upload(proposal)
         staging.propose(proposal)
 
     def note_back_pressure(self) -> None:
@@ -196,6 +214,8 @@ class Conversation(Generic[RequestT]):
     def _refuse(self, error: Error) -> bytes:
         """Count a refusal for monitoring, and return the reply."""
         self._service.failures[type(error)] += 1
+        self.tally.others += 1
+        self.tally.refusals += 1
         return self._encode_error(error)
 
     def _reply_at_once(self, reply: Reply) -> None:
@@ -204,6 +224,15 @@ class Conversation(Generic[RequestT]):
         self.output.add(reply)
 
     # Outcomes
+
+    def _note_results(self, results: Sequence[Result]) -> None:
+        """Count the changes that have failed or were refused. A range of results has none."""
+        if type(results) is PartlyFailed:
+            self._note_failure(results.error, results.failures)
+            return
+        for result in results:
+            if type(result) is not int and isinstance(result.error if type(result) is Aborted else result, _REFUSALS):
+                self.tally.refusals += 1
 
     def _complete(self, reply: Reply) -> None:
         """Send the replies to the group in flight, and go on to the next one."""
@@ -267,6 +296,8 @@ class Conversation(Generic[RequestT]):
     def _note_failure(self, error: Error, requests: int) -> None:
         """Count requests that got no result. After a timeout, refuse those that have been waiting behind them."""
         self._service.failures[type(error)] += requests
+        if isinstance(error, _REFUSALS) and error is not DENIED:  # `AccessControl.deny` has counted that one.
+            self.tally.refusals += requests
         if isinstance(error, Failure) and error.waited_seconds:
             self.input.requests[:0] = self._queries
             self._queries.clear()
@@ -302,6 +333,7 @@ class Conversation(Generic[RequestT]):
 
     def lose(self) -> None:
         """Drop everything: the client has disconnected."""
+        self._service.activity.remove(self)
         self.output.lose()
         self._close_after(b"")
 

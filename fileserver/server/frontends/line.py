@@ -53,6 +53,7 @@ from fileserver.protocol.replies import (
     encode_stream,
 )
 from fileserver.protocol.requests import (
+    MOUNT_MARK,
     Abort,
     ActAs,
     BadRequest,
@@ -71,10 +72,10 @@ from fileserver.server.frontends.conversation import SIGN_IN_FIRST, Conversation
 from fileserver.server.frontends.input import Sink
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Reply
 from fileserver.server.frontends.transactions import Transaction
-from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.scheduler import QUERY_COST
 from fileserver.server.service.service import Service
 from fileserver.server.service.staging import NO_ROOM
+from fileserver.server.service.tally import MOUNT
 from fileserver.server.service.watches import Subscription
 
 _READS: Final = frozenset(
@@ -93,6 +94,8 @@ def _is_allowed_during(watch: Subscription, request: Request) -> bool:
 
 class LineConversation(Conversation[Request]):
     """One client's conversation in the line protocol."""
+
+    PROTOCOL = "line"
 
     def __init__(self, service: Service, notify: Callable[[], None], address: str, max_file_bytes: int) -> None:
         self._parser: Final = RequestParser(max_file_bytes)
@@ -217,6 +220,8 @@ class LineConversation(Conversation[Request]):
     def _begin_other(self, request: Request) -> None:
         match request:
             case Introduce():
+                if request.name == MOUNT_MARK and not self.is_relayed:
+                    self.tally.protocol = MOUNT
                 if self.author is None or not self.author.credential:
                     self.author = Author(request.name)
                 self.keeps_access |= request.keeps_access
@@ -242,10 +247,13 @@ class LineConversation(Conversation[Request]):
                 self._reply_at_once(_NOT_WATCHING if self._watch is None else OK)
                 self._end_watch()
             case Help():
+                self.tally.others += 1
                 self._reply_at_once(HELP_REPLY)
             case Quit():
                 self._close_after(OK)
             case BadRequest():
+                self.tally.others += 1
+                self.tally.refusals += 1
                 (self._close_after if request.close else self._reply_at_once)(encode_error(invalid(request.why)))
             case _:
                 self._begin_query(request)
@@ -351,8 +359,8 @@ class LineConversation(Conversation[Request]):
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
-        if type(results) is PartlyFailed:
-            self._note_failure(results.error, results.failures)
+        if type(results) is not range:
+            self._note_results(results)
         if self._owed:
             self._complete_transactions(map(encode_results, zip(results), zip(proposals)))
         else:
@@ -433,7 +441,7 @@ class LineConversation(Conversation[Request]):
         watch = self._service.watches.add(self, query, self._send_events)
         if not isinstance(watch, Subscription):
             return encode_error(watch)
-        self._watch = watch
+        self._watch, self.tally.is_watching = watch, True
         return encode_answer(Watching(watch.last_sent))
 
     def _report_progress(self, watch: Subscription) -> Reply | None:
@@ -486,7 +494,7 @@ class LineConversation(Conversation[Request]):
     def _end_watch(self) -> None:
         if self._watch is not None:
             self._service.watches.remove(self._watch)
-            self._watch = None
+            self._watch, self.tally.is_watching = None, False
 
     def _drop_input(self) -> None:
         self._end_watch()

@@ -12,6 +12,7 @@ The two processes talk over a pair of Unix sockets:
    with one line. So probes always say how the server itself is.
 4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the
    client that it is for. Nobody else can say this, so the server can trust it.
+5. While it has clients, the gateway sends JSON arrays with their traffic (:mod:`fileserver.gateway.http.ledger`).
 
 While the gateway is silent, or waits to be started again after a crash, the server accepts connections as well. It
 then answers the probes, and everything else with 503.
@@ -32,7 +33,7 @@ from functools import partial
 from html import escape
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import attrs
 import trio
@@ -83,10 +84,12 @@ class GatewayProcess:
         metrics: Metrics,
         serve_client: Callable[[socket.socket, str, bytes], None],
         encryption: Encryption,
+        add_traffic: Callable[[list[Any]], None],
     ) -> None:
         """Start nothing yet. ``listeners`` are the sockets of the ports ``http`` and ``s3``, which `run` closes.
 
         ``serve_client`` gets the connections for the line protocol, with the client's address and user.
+        ``add_traffic`` gets what the gateway has counted.
         """
         self._config: Final = config
         self._server_id: Final = server_id
@@ -96,6 +99,7 @@ class GatewayProcess:
         self._metrics: Final = metrics
         self._serve_client: Final = serve_client
         self._encryption: Final = encryption
+        self._add_traffic: Final = add_traffic
         self._origins: Final = Origins(config)
         self._limits: Final = ConnectionLimits.of(config)
         self._running = trio.CancelScope()
@@ -283,6 +287,9 @@ class GatewayProcess:
                     has_listeners = True
                 *lines, unread = (unread + received).split(b"\n")
                 for line in filter(None, lines):
+                    if line.startswith(b"["):
+                        self._add_traffic(json.loads(line))
+                        continue
                     method, _, target = line.partition(b" ")
                     response = respond(method, target, self._status, self._metrics)
                     answer = json.dumps(attrs.asdict(response), default=bytes.decode)

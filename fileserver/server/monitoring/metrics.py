@@ -119,6 +119,7 @@ class Metrics(Collector):
         yield _gauge("quintet_last_backup_timestamp_seconds", meaning, self._backend.store.last_backup_us / 1e6)
         yield from self._space_metrics()
         yield self._directory_metric()
+        self._clients.service.activity.collect_all()
         counts = self._clients.service.access.counts
         yield from usage_metrics(self._backend.store, counts, with_names=self._config.metric_names)
         yield from self._content_metrics(status["content"])

@@ -19,6 +19,7 @@ from fileserver.model.files import Name
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service
+from fileserver.server.service.tally import Tally
 from fileserver.store.commands.compaction import WINDOW_BYTES, describe, is_wasteful, window_with, worst_window
 from fileserver.store.content.layout import Layout
 from raftnode.runtime import Signal
@@ -38,6 +39,7 @@ class _Upload:
     keeps_access = False
     author: Author | None = _AUTHOR
     account: Account = attrs.Factory(Account)
+    tally: Tally = attrs.Factory(lambda: Tally("compaction", ()))
     address: str = ""
     has_succeeded: bool = False
     bug: Exception | None = None

@@ -174,6 +174,7 @@ class AccessControl:
 
     def deny(self, caller: Caller, title: str, name: Name = b"") -> Denied:
         """Record that a query was denied, and return the error."""
+        caller.tally.refusals += 1
         self._record("denied", caller, caller.author, request=title.encode(), name=name)
         return DENIED
 

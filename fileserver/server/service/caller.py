@@ -9,6 +9,7 @@ from fileserver.model.commands import Proposal, Result
 from fileserver.model.errors import Error
 from fileserver.model.users import Author
 from fileserver.server.service.scheduler import Account
+from fileserver.server.service.tally import Tally
 
 
 class Recipient(Protocol):
@@ -39,6 +40,10 @@ class Caller(Recipient, Protocol):
     @property
     def account(self) -> Account:
         """What the scheduler charges for its requests."""
+
+    @property
+    def tally(self) -> Tally:
+        """What it has done lately."""
 
     def synchronized(self) -> None:
         """Ask for the answers to the queries in flight: the store is recent enough now."""

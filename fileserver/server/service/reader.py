@@ -9,7 +9,7 @@ from typing import Final, TypeAlias, assert_never
 
 import attrs
 
-from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop
+from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop, Top
 from fileserver.model.answers import (
     DONE,
     Answer,
@@ -75,6 +75,7 @@ from fileserver.model.queries import (
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
 from fileserver.model.users import GET, LEVELS, User
 from fileserver.server.service.access import AccessControl
+from fileserver.server.service.activity import Activity
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.links import LinkSigner
@@ -93,7 +94,14 @@ class Reader:
     """Answers the queries whose answer comes in one piece."""
 
     def __init__(
-        self, backend: Backend, access: AccessControl, links: LinkSigner, admit: Admit | None, *, may_stop: bool
+        self,
+        backend: Backend,
+        access: AccessControl,
+        activity: Activity,
+        links: LinkSigner,
+        admit: Admit | None,
+        *,
+        may_stop: bool,
     ) -> None:
         """``admit`` is None without the authority's key. ``may_stop`` says whether clients can stop the server."""
         self._admit: Final = admit
@@ -101,6 +109,7 @@ class Reader:
         self._store: Final = backend.store
         self._past: Final = Past(backend.store)
         self._access: Final = access
+        self._activity: Final = activity
         self._links: Final = links
         self.may_stop: Final = may_stop
         self._status: Status | None = None
@@ -146,6 +155,7 @@ class Reader:
             case ListParts():
                 return self._list_parts(caller, query)
             case SignIn():
+                self._activity.before_sign_in(caller)
                 return DONE if self._access.sign_in(caller, query) else None
             case ListUsers():
                 return self._list_users(caller, query)
@@ -163,6 +173,8 @@ class Reader:
                 return self._get_status(query)
             case Stop() | ChangeMembers() | MoveLeader() | Compare():
                 return self._administer(caller, query) or DONE
+            case Top():
+                return self._top(caller)
             case Invite() | Join():
                 return self._admission(caller, query)
             case _:
@@ -384,6 +396,12 @@ class Reader:
             return IMPORTING
         rights = self._access.rights(caller)
         return Quotas([quota for quota in self._store.quotas if rights.readable(quota.prefix)])
+
+    def _top(self, caller: Caller) -> Status | Error:
+        if not self._access.rights(caller).has_all:
+            return self._access.deny(caller, "top")
+        caller.tally.is_observer = True
+        return Status(self._activity.report(self._backend.clock_us()))
 
     def _admission(self, caller: Caller, request: Invite | Join) -> Status | Error:
         is_invitation = isinstance(request, Invite)

@@ -28,10 +28,13 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     Result,
+    ResumeLease,
     RevertAll,
     SetAttributes,
     SetBucket,
+    SetLease,
     SetLifecycle,
+    SetLocks,
     SetRule,
     Truncate,
     Write,
@@ -44,6 +47,7 @@ from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.users import OPERATOR
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.service.access import AccessControl, is_operator
+from fileserver.server.service.activity import Activity
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.server.service.caller import Caller
@@ -69,6 +73,7 @@ _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle, SetBucket)
 """How many files or pieces these commands touch is only known when they are applied."""
+_WITH_LEASE: Final = (SetLease, ResumeLease, SetLocks)
 _BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename, SetAttributes)
 _PIECES_PER_COST: Final = 5
 _COPIED_PIECES_PER_COST: Final = 100
@@ -113,6 +118,7 @@ class Service:
         self.clock_us: Final = backend.clock_us
         self.access: Final = access or AccessControl(backend.store)
         self.scheduler: Final = Scheduler(now_us, wake, backend.is_busy, work_us)
+        self.activity: Final = Activity(backend.store, self.access, now_us)
         self.slow_turns: Final = SlowTurns(self.scheduler.work_us)
         self.listing_memory: Final = ListingMemory(free_bytes)
         self.watches: Final = Watches(backend, self.access, self.scheduler)
@@ -121,7 +127,9 @@ class Service:
         self.is_restricted = False
         """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
         self._backend: Final = backend
-        self._reader: Final = Reader(backend, self.access, LinkSigner(backend, config), admit, may_stop=may_stop)
+        self._reader: Final = Reader(
+            backend, self.access, self.activity, LinkSigner(backend, config), admit, may_stop=may_stop
+        )
         self.streams: Final = Streams(backend, self.access, self.scheduler)
         self.answer: Final = self._reader.answer
         self.read: Final = self._reader.read
@@ -146,6 +154,11 @@ class Service:
 
     def end_pass(self) -> None:
         """Hand the requests to the backend."""
+        if self._changes.proposals or self._reads.callers:
+            activity = self.activity
+            activity.until_sample -= 1
+            if not activity.until_sample:
+                activity.sample(self._changes.proposals, self._reads.callers)
         if self._changes.proposals:
             changes, self._changes = self._changes, self._new_batch()
             self._backend.submit(changes)
@@ -179,6 +192,7 @@ class Service:
         self.streams.limit_memory()
         self.stagings.tick()
         self.access.answer_failed_sign_ins()
+        self.activity.tick()
         self.access.counts.forget_others(self.store.users.by_name)
 
     # For connections
@@ -248,8 +262,9 @@ class Service:
                     metadata_bytes += metadata_bytes_in(each)
                     work += self._work_of(each)
                     is_slow = is_slow or isinstance(each, _SLOW)
-        if author is not None and author.credential:
-            self.access.counts.changes[author.name] += len(proposals)
+                    if isinstance(each, _WITH_LEASE):
+                        caller.tally.lease = each.lease
+        caller.tally.changes += len(proposals)
         if size > PIECE_BYTES and len(proposals) == 1:
             caller.account.cost += work
             self.stagings.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
@@ -269,8 +284,7 @@ class Service:
         batch.callers.append(caller)
         batch.queries += count
         caller.account.cost += count * QUERY_COST
-        if (author := caller.author) is not None and author.credential:
-            self.access.counts.reads[author.name] += count
+        caller.tally.reads += count
 
     def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
         """Get content that isn't in memory (:data:`fileserver.server.service.backend.Load`)."""
@@ -294,6 +308,7 @@ class Service:
             self.synchronize(caller, 1)
             return
         caller.account.cost += QUERY_COST
+        caller.tally.others += 1
         if barrier is None:
             caller.synchronized()
             return

@@ -12,7 +12,7 @@ from fileserver.model.files import Name
 
 @attrs.frozen
 class UserCounts:
-    """The requests of signed-in clients, by user. The service adds to the counters directly, which saves a call."""
+    """The requests of signed-in clients, by user. `Activity` collects the reads and changes."""
 
     reads: Counter[Name] = attrs.field(factory=Counter)
     changes: Counter[Name] = attrs.field(factory=Counter)

@@ -24,7 +24,6 @@ from fileserver.server.frontends.memcached.parser import NO_BINARY_PROTOCOL, Mem
 from fileserver.server.frontends.memcached.replies import Reply, client_error, encode_error, joined
 from fileserver.server.frontends.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
 from fileserver.server.frontends.output import SEND_BYTES, take_chunk
-from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.piece_queue import FileCommand
 from fileserver.server.service.scheduler import ITEM_COST, QUERY_COST
 from fileserver.server.service.service import Service
@@ -43,6 +42,8 @@ _log: Final = logging.getLogger(__name__)
 
 class MemcachedConversation(Conversation[Call]):
     """One client's conversation in memcached's text protocol."""
+
+    PROTOCOL = "memcached"
 
     def __init__(
         self,
@@ -70,6 +71,7 @@ class MemcachedConversation(Conversation[Call]):
         call = self.input.requests.pop(0)
         is_counted, self._next_step = call is not self._next_step, None
         if isinstance(call, Immediate):
+            self.tally.others += call is not _END_OF_STEPS
             self._reply_immediately(call)
         elif self.input.staging is not None and isinstance(call, Change):
             self._begin_with_staging(self.input.staging, call, is_first=is_counted)
@@ -171,8 +173,8 @@ class MemcachedConversation(Conversation[Call]):
 
     def applied(self, _proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
-        if type(results) is PartlyFailed:
-            self._note_failure(results.error, results.failures)
+        if type(results) is not range:
+            self._note_results(results)
         outcomes = cast("Sequence[Outcome]", results)  # There are no transactions in this protocol.
         changes, self._changes = self._changes, ()
         if self.output.is_closed:

@@ -117,6 +117,7 @@ REQUESTS = {
     b"set-quota": b"set-quota 5 5",
     b"members": b"members 0 2\r\n{}\r\n",
     b"invite": b"invite 60",
+    b"top": b"top",
     b"revoke-invitations": b"revoke-invitations",
     b"leader": b"leader 2",
     b"checkpoint": b"checkpoint now",

@@ -1,0 +1,46 @@
+"""Counts the requests and bytes of the gateway's clients, and tells the server process, which answers ``top``.
+
+The server can't count them by itself: one HTTP request may take several of its requests or none, and large downloads
+don't pass through it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Final
+
+from fileserver.host.traffic import OTHERS, Traffic, Who
+
+REPORT_SECONDS: Final = 0.1
+REFUSALS: Final = frozenset(
+    (
+        HTTPStatus.UNAUTHORIZED,
+        HTTPStatus.FORBIDDEN,
+        HTTPStatus.TOO_MANY_REQUESTS,
+        HTTPStatus.SERVICE_UNAVAILABLE,
+        HTTPStatus.INSUFFICIENT_STORAGE,
+    )
+)
+
+
+class Ledger:
+    """The traffic since the last report. No timer runs while there is none."""
+
+    def __init__(self, send: Callable[[bytes], None] = lambda _: None) -> None:
+        """``send`` takes a report, which is a JSON array in one line."""
+        self._send: Final = send
+        self._traffic: Final = Traffic[tuple[str, ...]](OTHERS)
+
+    def add(self, who: Who | tuple[str, str, str, str], requests: int, size_bytes: int, refusals: int) -> None:
+        """Count traffic of a client. A plain tuple is quicker to make."""
+        if not self._traffic.rows:
+            asyncio.get_running_loop().call_later(REPORT_SECONDS, self._report)
+        self._traffic.add(who, requests, size_bytes, refusals)
+
+    def _report(self) -> None:
+        report = json.dumps([*self._traffic.rows.items()])
+        self._traffic.rows.clear()
+        self._send(report.encode())
