@@ -22,6 +22,8 @@ CERTIFICATE_LIFETIME_SECONDS_MIN = 20
 """A server needs a few seconds to notice its new certificate, before the old one expires."""
 CERTIFICATE_LIFETIME_SECONDS_MAX = 730 * 86400
 """Some clients refuse certificates that are valid for much longer."""
+BACKUP_AGE_MAX_SECONDS = 26 * 3600
+"""A day, and time for the next backup to end."""
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -54,7 +56,9 @@ class ClusterConfig:
     """Whether memcached's clients may delete all files at once."""
     audit_log: bool = False
     """Whether the servers record sign-ins, refused requests and changes to users."""
-    metric_names: bool = attrs.field(default=False, kw_only=True)
+    backup_age_max_seconds: int = BACKUP_AGE_MAX_SECONDS
+    """An older last backup is reported as a problem; 0 means never."""
+    metric_names: bool = False
     """Whether the metrics, which everybody can read, name users and the prefixes of quotas and rules."""
     connections_per_address: int = 0
     """How many client connections each server accepts from one other machine; 0 for any number."""
@@ -140,6 +144,7 @@ class ClusterConfig:
             "request_progress_timeout": self.request_progress_timeout_us / 1_000_000,
             **({} if self.new_cluster else {"new_cluster": False}),  # Release 0.2.0 refuses the key.
             **({} if self.content_memory_bytes is None else {"content_memory_bytes": self.content_memory_bytes}),
+            **({} if (age := self.backup_age_max_seconds) == BACKUP_AGE_MAX_SECONDS else {"backup_age_max": age}),
             **({"metric_names": True} if self.metric_names else {}),  # Release 0.4.0 refuses the key.
             **({"tls": self.tls} if self.tls else {}),
             **({"wants_vote": True} if self.wants_vote else {}),

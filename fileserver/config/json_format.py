@@ -137,6 +137,7 @@ _SETTINGS: tuple[tuple[str, str, Callable[[str, Any], Any]], ...] = (
     ("allow_stop", "allow_stop", _flag),
     ("allow_flush", "allow_flush", _flag),
     ("audit_log", "audit_log", _flag),
+    ("backup_age_max", "backup_age_max_seconds", partial(integer, least=0, most=1 << 30)),
     ("metric_names", "metric_names", _flag),
     ("connections_per_address", "connections_per_address", partial(integer, least=0, most=1_000_000)),
     ("http_hosts", "http_hosts", _http_hosts),

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.errors import Reason
@@ -32,6 +33,7 @@ SEVERITIES: Final = {
     "certificate_refused": WARNING,
     "certificate_expiring": WARNING,
     "clock_skew": WARNING,
+    "backup_old": WARNING,
     "upgrade_unfinished": WARNING,
 }
 """All kinds of problems. Alerts and programs depend on these names."""
@@ -40,6 +42,7 @@ BEHIND_ENTRIES_MAX: Final = 1000
 _DAY_SECONDS: Final = 86_400
 _EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
 _EXPIRING_SHARE: Final = 1 / 4
+_UNITS: Final = ((_DAY_SECONDS, "day"), (3600, "hour"), (60, "minute"))
 _MIB: Final = 1 << 20
 _MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
 _CATCH_UP: Final = "Wait. If it doesn't catch up, compare its disk, processor and network with those of the others."
@@ -90,9 +93,16 @@ def named(server_ids: Iterable[int]) -> str:
     return f"server{'s' if len(ids) > 1 else ''} {', '.join(map(str, ids))}"
 
 
+def roughly(seconds: float) -> str:
+    """Return a duration in the largest unit that it has two of."""
+    size, unit = next((each for each in _UNITS if seconds >= 2 * each[0]), (1, "second"))
+    count = max(int(seconds // size), 0)
+    return f"{count} {unit}{'s' * (count != 1)}"
+
+
 def _find(status: Status) -> list[ServerProblem]:
     server = f"server {status.get('id')}"
-    finders = (_serving, _room, _content, _peers, _certificates, _clock, _upgrade)
+    finders = (_serving, _room, _content, _peers, _certificates, _clock, _backup, _upgrade)
     return [
         ServerProblem(kind, SEVERITIES[kind], message, advice)
         for finder in finders
@@ -160,10 +170,10 @@ def _certificates(status: Status, server: str) -> _Found:
         left, lifetime = each["seconds_left"], each["lifetime_seconds"]
         certificate = f"a certificate of {server} or of its authority {ports}"
         if left > lifetime:
-            message = f"{certificate} is only valid in {_duration(left - lifetime)}"
+            message = f"{certificate} is only valid in {roughly(left - lifetime)}"
             yield "certificate_refused", message, "Check the clocks of this machine and of the one that has issued it."
         elif seconds_until_expiring(left, lifetime) < 0:
-            when = f"expires in {_duration(left)}" if left > 0 else f"expired {_duration(-left)} ago"
+            when = f"expires in {roughly(left)}" if left > 0 else f"expired {roughly(-left)} ago"
             advice = "Replace it. If it should have been renewed automatically, see server.log."
             yield "certificate_expiring", f"{certificate} {when}", advice
 
@@ -187,8 +197,11 @@ def _upgrade(status: Status, _server: str) -> _Found:
         yield "upgrade_unfinished", message, "Start every member with the new release, or remove those that are gone."
 
 
-def _duration(seconds: float) -> str:
-    for unit, unit_seconds in (("days", _DAY_SECONDS), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * unit_seconds:
-            return f"{seconds // unit_seconds:.0f} {unit}"
-    return f"{seconds:.0f} s"
+def _backup(status: Status, _server: str) -> _Found:
+    """Stay silent about a cluster that has never been backed up, which may be meant to have no backups."""
+    if status.get("last_backup") and (age_max := status.get("backup_age_max_seconds")):
+        made = datetime.fromisoformat(status["last_backup"])
+        if (datetime.fromisoformat(status["date"]) - made).total_seconds() > age_max:
+            message = f"the last backup, of {made:%Y-%m-%d %H:%M} UTC, is more than {roughly(age_max)} old"
+            advice = "Read the log of the backup job. If backups are meant to be rarer, raise `backup_age_max`."
+            yield "backup_old", message, advice

@@ -65,6 +65,7 @@ def status_of(
         "failure": None if failure is None else failure.message,
         "users": len(store.users.by_name),
         "last_backup": format_date(store.last_backup_us),
+        "backup_age_max_seconds": config.backup_age_max_seconds,
         "save_us": round(node.average_save_us),
         **usage,
         "space": _space_of(store, node),

@@ -61,6 +61,7 @@ STATUS_HELP: Final = {
     "disk_full": "1 if this server's disk has no room for further changes.",
     "read_only": "1 if the cluster refuses changes because disks are full.",
     "memory_full": "1 if this server has too little memory for further changes.",
+    "backup_age_max_seconds": "An older last backup is a problem; 0 if none is too old.",
     "members_index": "The log entry with the last change of members; 0 if there was none.",
     "save_us": "Deprecated: use quintet_flush_seconds. The average in microseconds of recent flushes.",
 }

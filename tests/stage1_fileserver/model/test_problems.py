@@ -23,6 +23,10 @@ def versions(*supported: int | None) -> dict[str, Any]:
     return {"cluster_version": 3, "servers": servers}
 
 
+def backup(date: str | None, age_max_seconds: int = DAY) -> dict[str, Any]:
+    return {"date": "2030-01-03T12:00:00.000000Z", "last_backup": date, "backup_age_max_seconds": age_max_seconds}
+
+
 CASES = [
     ({"leader": None}, "no_leader", "server 2 can't serve: no leader is known"),
     ({"leader": None, "failure": "no leader is known: why"}, "no_leader", "known: why"),
@@ -41,9 +45,10 @@ CASES = [
     (certificate(300 * DAY, 365 * DAY, "wrong key"), "certificate_refused", "(peer, http): wrong key"),
     (certificate(DAY + 3 * 3600, DAY), "certificate_refused", "only valid in 3 hours"),
     (certificate(29 * DAY, 365 * DAY), "certificate_expiring", "expires in 29 days"),
-    (certificate(2, 12), "certificate_expiring", "expires in 2 s"),
+    (certificate(2, 12), "certificate_expiring", "expires in 2 seconds"),
     (certificate(-300, DAY), "certificate_expiring", "expired 5 minutes ago"),
     ({"clock_skew_seconds": -3600}, "clock_skew", "3,600 s behind"),
+    (backup("2030-01-02T11:59:00.000000Z"), "backup_old", "of 2030-01-02 11:59 UTC, is more than 24 hours old"),
     (versions(3, 4, 3), "upgrade_unfinished", "an older release runs on servers 1, 3"),
     (versions(4, 4, None), "upgrade_unfinished", "it waits for server 3"),
 ]
@@ -71,6 +76,9 @@ def test_every_kind_has_a_case() -> None:
         certificate(31 * DAY, 3650 * DAY),
         certificate(10 * DAY, 30 * DAY),
         certificate(4, 12),
+        backup(None),
+        backup("2030-01-02T12:01:00.000000Z"),
+        backup("2020-01-01T00:00:00.000000Z", 0),
         versions(3, 3, None),
         versions(4, 4, 4),
     ],

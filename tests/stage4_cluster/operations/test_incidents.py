@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
@@ -58,6 +59,18 @@ async def test_one_clock_is_an_hour_off(aged: AgedCluster, clock: Controls) -> N
     shown = await until_health_says(aged, f"the clock of server {RESTARTED} is 3,600 s ahead", 0)
     assert shown.count("the clock of") == 1
     clock.set_clock(0)
+    await until_all_is_well(aged)
+
+
+async def test_backups_have_stopped(aged: AgedCluster) -> None:
+    """One server expects a backup every second."""
+    aged.fs(UPGRADED, "backup last-backup")
+    await until_all_is_well(aged)
+    aged.config_file.write_text(json.dumps(json.loads(aged.config_file.read_text()) | {"backup_age_max": 1}))
+    await restart(aged, RESTARTED)
+    assert "Read the log of the backup job" in await until_health_says(aged, "is more than 1 second old", 0)
+    aged.configure(1, 2, 3)
+    await restart(aged, RESTARTED)
     await until_all_is_well(aged)
 
 

@@ -21,7 +21,7 @@ from fileserver.client import Client
 from fileserver.client.session import BlockingDriver, NoConnectionError, run
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
-from fileserver.model.problems import CRITICAL, problems_of
+from fileserver.model.problems import CRITICAL, problems_of, roughly
 from raftnode.network.tls.files import TlsFiles
 
 if TYPE_CHECKING:
@@ -49,7 +49,6 @@ _KEYS = {"commit": "commit_index", "applied": "applied_index"}
 _TEXT_COLUMNS = frozenset({"server", "role"})
 _GAP = "  "
 _LOOKUP_SECONDS = 1.0
-_UNITS = ((86400, "day"), (3600, "hour"), (60, "minute"))
 _driver = BlockingDriver()
 
 
@@ -186,13 +185,7 @@ def _summary(rows: Sequence[Row]) -> Iterator[str]:
     if date := newest.get("last_backup"):
         made = datetime.fromisoformat(date)
         age = datetime.fromisoformat(newest["date"]) - made  # This machine's clock may be wrong.
-        yield f"last backup: {_roughly(age.total_seconds())} ago, at {made:%Y-%m-%d %H:%M:%S} UTC"
-
-
-def _roughly(seconds: float) -> str:
-    size, unit = next((each for each in _UNITS if seconds >= 2 * each[0]), (1, "second"))
-    count = max(int(seconds // size), 0)
-    return f"{count} {unit}{'s' * (count != 1)}"
+        yield f"last backup: {roughly(age.total_seconds())} ago, at {made:%Y-%m-%d %H:%M:%S} UTC"
 
 
 def _cells(row: Row) -> dict[str, str]:
