@@ -15,8 +15,8 @@ tests:
       - {series: 'quintet_has_leader{job="quintet", instance="a"}', values: 1x80}
       # One server was cut off for a moment.
       - {series: 'quintet_has_leader{job="quintet", instance="b"}', values: 1x10 0x10 1x60}
-      - {series: 'quintet_read_only{job="quintet", instance="a"}', values: 0x80}
-      - {series: 'quintet_memory_full{job="quintet", instance="a"}', values: 0x80}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="read_only"}', values: 0x80}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="behind"}', values: 0x60 1x8 0x10}
       - {series: 'quintet_commit_index{job="quintet", instance="a"}', values: 0+5000x80}
       - {series: 'quintet_server_match_index{job="quintet", instance="a", server="1"}', values: 0+5000x80}
       - {series: 'quintet_server_match_index{job="quintet", instance="a", server="2"}', values: 0x1 4000+5000x79}
@@ -43,6 +43,7 @@ tests:
       - {eval_time: 16m, alertname: QuintetNoLeader}
       - {eval_time: 16m, alertname: QuintetRefusesChanges}
       - {eval_time: 16m, alertname: QuintetServerDown}
+      - {eval_time: 16m, alertname: QuintetServerProblem}
       - {eval_time: 16m, alertname: QuintetServerUnhealthy}
       - {eval_time: 16m, alertname: QuintetNoFilesOverHTTP}
       - {eval_time: 16m, alertname: QuintetFollowerBehind}
@@ -118,8 +119,8 @@ tests:
   - name: a server runs out of memory, and another one's disk fills up
     interval: 15s
     input_series:
-      - {series: 'quintet_read_only{job="quintet", instance="a"}', values: 0x60}
-      - {series: 'quintet_memory_full{job="quintet", instance="a"}', values: 0x20 1x39}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="read_only"}', values: 0x60}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="memory_full"}', values: 0x20 1x39}
       - {series: 'quintet_memory_free_bytes{job="quintet", instance="a"}', values: 1073741824x60}
       - {series: 'quintet_memory_reserve_bytes{job="quintet", instance="a"}', values: 1073741824x60}
       - {series: 'quintet_disk_free_bytes{job="quintet", instance="b"}', values: 5368709120x60}
@@ -217,7 +218,10 @@ tests:
       - series: quintet_certificate_expiry_timestamp_seconds{job="quintet", instance="a", port="http"}
         values: 864300x60
       - series: quintet_certificate_expiry_timestamp_seconds{job="quintet", instance="b", port="http"}
-        values: 8640000x60
+        values: 86400x60
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="certificate_expiring"}', values: 1x60}
+      # This one is short-lived, and will be renewed in time.
+      - {series: 'quintet_problem{job="quintet", instance="b", kind="certificate_expiring"}', values: 0x60}
     alert_rule_test:
       - eval_time: 5m
         alertname: QuintetCertificateExpires
@@ -229,8 +233,8 @@ tests:
   - name: one clock is behind
     interval: 15s
     input_series:
-      - {series: 'quintet_clock_skew_seconds{job="quintet", instance="a"}', values: -90x40}
-      - {series: 'quintet_clock_skew_seconds{job="quintet", instance="b"}', values: 1x40}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="clock_skew"}', values: 1x40}
+      - {series: 'quintet_problem{job="quintet", instance="b", kind="clock_skew"}', values: 0x40}
     alert_rule_test:
       - eval_time: 6m
         alertname: QuintetClockSkew
@@ -248,6 +252,8 @@ tests:
         values: 0 1x60
       - series: quintet_content_damaged_files{job="quintet", instance="b"}
         values: 2x60
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="content_damaged"}', values: 0 1 0x60}
+      - {series: 'quintet_problem{job="quintet", instance="b", kind="content_damaged"}', values: 1x60}
     alert_rule_test:
       - eval_time: 10m
         alertname: QuintetContentDamaged
@@ -269,6 +275,9 @@ tests:
       - {series: 'quintet_last_backup_timestamp_seconds{job="regular", instance="a"}', values: 1+300x340}
       - {series: 'quintet_last_backup_timestamp_seconds{job="regular", instance="behind"}', values: 1x340}
       - {series: 'quintet_last_backup_timestamp_seconds{job="never", instance="a"}', values: 0x340}
+      - {series: 'quintet_problem{job="stopped", instance="a", kind="backup_old"}', values: 0x324 1x15}
+      - {series: 'quintet_problem{job="regular", instance="a", kind="backup_old"}', values: 0x340}
+      - {series: 'quintet_problem{job="regular", instance="behind", kind="backup_old"}', values: 0x312 1x27}
       - {series: 'quintet_files{job="never", instance="a"}', values: 5x340}
       - {series: 'quintet_last_backup_timestamp_seconds{job="empty", instance="a"}', values: 0x340}
       - {series: 'quintet_files{job="empty", instance="a"}', values: 0x340}
@@ -287,3 +296,23 @@ tests:
           - exp_labels: {severity: warning, job: never}
             exp_annotations:
               summary: The cluster has files, but has never been backed up.
+
+  - name: a certificate is refused in the middle of an upgrade that nobody finishes
+    interval: 5m
+    input_series:
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="certificate_refused"}', values: 1x80}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="upgrade_unfinished"}', values: 1x80}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: QuintetUpgradeUnfinished}
+      - eval_time: 1h
+        alertname: QuintetServerProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet, instance: a, kind: certificate_refused}
+            exp_annotations:
+              summary: a has the problem certificate_refused.
+      - eval_time: 6h30m
+        alertname: QuintetUpgradeUnfinished
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet}
+            exp_annotations:
+              summary: Some servers still run the previous release, or haven't started since the upgrade.

@@ -1,4 +1,5 @@
 # Alerts for Prometheus. docs/operations.md says what to do about each.
+# Those that use quintet_problem agree with `bin/fs health`, which has the details.
 groups:
   - name: quintet
     rules:
@@ -18,14 +19,14 @@ groups:
           summary: No server answers.
 
       - alert: QuintetRefusesChanges
-        expr: max by (job) (quintet_read_only + quintet_memory_full) > 0
+        expr: max by (job) (quintet_problem{kind=~"read_only|memory_full"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: Changes are refused, because disks or the memory of a server are full.
 
       - alert: QuintetClockSkew
-        expr: abs(quintet_clock_skew_seconds) > 2
+        expr: max by (job, instance) (quintet_problem{kind="clock_skew"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -86,7 +87,7 @@ groups:
 
       - alert: QuintetContentDamaged
         # Damage is normally repaired within seconds.
-        expr: quintet_content_damaged_files > 0
+        expr: quintet_content_damaged_files and on (job, instance) quintet_problem{kind="content_damaged"} > 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -99,14 +100,18 @@ groups:
           summary: "{{ $labels.instance }} has found damaged or missing files within the last hour."
 
       - alert: QuintetCertificateExpires
-        expr: min by (job, instance) (quintet_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        expr: >-
+          min by (job, instance) (quintet_certificate_expiry_timestamp_seconds) - time()
+          and on (job, instance) quintet_problem{kind="certificate_expiring"} > 0
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
 
       - alert: QuintetBackupTooOld
-        # For daily backups. The maximum, because a server that is catching up knows only an earlier backup.
-        expr: time() - (max by (job) (quintet_last_backup_timestamp_seconds) > 0) > 26 * 3600
+        # All servers have to agree, because one that is catching up knows only an earlier backup.
+        expr: >-
+          time() - max by (job) (quintet_last_backup_timestamp_seconds)
+          and min by (job) (quintet_problem{kind="backup_old"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -118,6 +123,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The cluster has files, but has never been backed up.
+
+      - alert: QuintetServerProblem
+        # Every kind that has no alert of its own, so that none goes unnoticed.
+        expr: >-
+          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|upgrade_unfinished"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}."
+
+      - alert: QuintetUpgradeUnfinished
+        expr: max by (job) (quintet_problem{kind="upgrade_unfinished"}) > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: Some servers still run the previous release, or haven't started since the upgrade.
 
       - alert: QuintetMemoryNearlyFull
         expr: quintet_memory_free_bytes < 1.5 * quintet_memory_reserve_bytes

@@ -17,6 +17,7 @@ import attrs
 import pytest
 import trio
 
+from fileserver.model.problems import SEVERITIES
 from tests.support.clusters import ROOT, Cluster, eventually
 from tests.support.scraping import scrape_leader
 
@@ -68,6 +69,16 @@ async def test_dashboard_and_alerts_use_metrics_that_exist(five: Cluster) -> Non
         labels = {label for name in exported for label in exported.labels(name)} | ADDED_BY_PROMETHEUS
         for grouping in re.findall(r"\b(?:by|on) \((.*?)\)", text):
             assert {*grouping.split(", ")} <= labels, text
+
+
+def test_alerts_and_the_manual_know_the_kinds_of_problems() -> None:
+    own, (excluded,) = (
+        re.findall(rf'quintet_problem\{{kind{sign}"(.*?)"', RULES.read_text()) for sign in ("=~?", "!~")
+    )
+    with_own_alert = {"no_leader", *"|".join(own).split("|")}
+    assert with_own_alert == {*excluded.split("|")} <= SEVERITIES.keys()
+    manual = (ROOT / "docs/troubleshooting.md").read_text()
+    assert [kind for kind in SEVERITIES if f"`{kind}`" not in manual] == []
 
 
 def test_the_manual_has_every_alert() -> None:
