@@ -3,6 +3,8 @@
 The package python-statemachine also installs a top-level ``statemachine``. With this change neither package touches the
 other's files, and one process can import both. The imports are adapted in the wheel's copy of the source.
 
+The units of ``deploy/systemd`` go into the wheel too, for ``--service``.
+
 An editable installation (``pip install -e``) uses the source as it is. There ``fileserver/cli/__init__.py`` makes sure
 that the programs find this project's ``statemachine``.
 """
@@ -20,12 +22,13 @@ IMPORT = re.compile(r"^(\s*(?:from|import) )statemachine\b", re.MULTILINE)
 
 
 class PrivateStatemachine(BuildHookInterface):
-    """Replaces the modules by adapted copies."""
+    """Replaces the modules by adapted copies, and adds the units."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Tell hatchling which files to replace, and by what."""
         if version == "editable":
             return
+        build_data["force_include"][str(Path(self.root, "deploy/systemd"))] = "fileserver/systemd/units"
         self.adapted = TemporaryDirectory()
         for package, place in (("fileserver", "."), ("raftnode", "."), ("statemachine", "raftnode")):
             for path in Path(self.root, package).rglob("*.py"):

@@ -2,7 +2,8 @@
 
 Exit status: 0 after SIGINT, SIGTERM or SIGHUP, or if a client has stopped the server; 2 if the server can't be started
 as requested (options, configuration, an address in use, another server's directory, a server that is already running);
-1 if its data is damaged or its disk fails. An error is one line on standard error.
+1 if its data is damaged or its disk fails. An error is one line on standard error. Under systemd, the status is 75 if
+a restart may help (:mod:`fileserver.systemd.starting`).
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import os
 import re
 import signal
 import sys
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -23,7 +25,7 @@ import click
 import trio
 
 from fileserver import __version__
-from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, ProgramGroup, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, ProgramGroup, fail, warn
 from fileserver.cli.fileserver_check import EXIT_DAMAGED, check
 from fileserver.cli.fileserver_check_config import check_configuration
 from fileserver.cli.fileserver_recover import recover
@@ -39,13 +41,17 @@ from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile, stop_reason
 from fileserver.server.exposure import SILENCE
 from fileserver.server.server import serve
-from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME
+from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, SetupError, prepared
+from fileserver.systemd import notify
+from fileserver.systemd.ownership import handed_back
+from fileserver.systemd.starting import await_addresses, restarted_after_crash
 from raftnode.eventloop.clock import WakingClock
 from raftnode.sessions.entries import BadEntry
 from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
 from raftnode.versions import ReleaseTooOld
 
 ALONE_AT: Final = Address("127.0.0.1", 8080)
+_POLL_SECONDS: Final = 0.25
 Serve = Callable[..., Awaitable[object]]
 log = logging.getLogger(__name__)
 
@@ -76,6 +82,9 @@ log = logging.getLogger(__name__)
     help="Listen on this host, with the ports of the configuration; '*' means all IPv4 and IPv6 addresses, as in a "
     "container. Default: the server's hosts there.",
 )
+@click.option(
+    "--wait", is_flag=True, help="If DIR is empty, wait until init or join has prepared it, as in a container."
+)
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")
 @click.option("--check-config", is_flag=True, help="Only check the configuration and the certificates.")
 @click.option("--alone", is_flag=True, help="Run a standalone server that keeps its files in memory only.")
@@ -89,6 +98,7 @@ def main(
     server_id: int | None,
     directory: Path | None,
     listen: str | None,
+    wait: bool,
     log_to_stderr: bool,
     check_config: bool,
     alone: bool,
@@ -112,6 +122,8 @@ def main(
     gc.freeze()  # Searching the modules for garbage would pause the server for tens of milliseconds each time.
     if is_open:
         os.environ[SILENCE] = "1"
+    if wait and (directory is None or config_file is not None or server_id is not None):
+        raise click.UsageError("--wait requires --dir, and can't be combined with --config or --id")
     if alone:
         if config_file is not None or server_id is not None or directory is not None or listen is not None:
             raise click.UsageError("--alone can't be combined with --config, --id, --dir or --listen")
@@ -120,7 +132,7 @@ def main(
         run_alone(ALONE_AT.host if host is None else host, ALONE_AT.port if port is None else port)
         return
     if config_file is None and server_id is None and directory is not None:
-        config_file, server_id = prepared_server(directory)
+        config_file, server_id = prepared_server(directory, wait=wait)
     if check_config and config_file is not None:
         check_configuration(config_file, server_id)
     elif config_file is None or server_id is None:
@@ -133,14 +145,26 @@ def main(
         raise click.UsageError("--host and --port require --alone; a cluster's addresses are in its configuration")
     else:
         place = server_directory(config_file, directory, server_id)
-        config = load_or_fail(config_file, server_id, place)
-        run_member(config, server_id, place, listen, log_to_stderr=log_to_stderr or sys.stderr.isatty())
+        with handed_back(place), restarted_after_crash():
+            config = load_or_fail(config_file, server_id, place)
+            run_member(config, server_id, place, listen, log_to_stderr=log_to_stderr or sys.stderr.isatty())
 
 
-def prepared_server(directory: Path) -> tuple[Path, int]:
+def await_preparation(directory: Path) -> None:
+    """Wait while a directory is empty or being prepared. Raises OSError."""
+    with suppress(SetupError):  # The caller says what is wrong with a directory that has something else.
+        if prepared(directory) is None:
+            warn(f"waiting for init or join to prepare {directory}; if it had a server before, use join")
+        while prepared(directory) is None:
+            time.sleep(_POLL_SECONDS)
+
+
+def prepared_server(directory: Path, *, wait: bool) -> tuple[Path, int]:
     """Return the configuration file and the id of the server that init or join has prepared, or end the program."""
     config_file = directory / CONFIG_NAME
     try:
+        if wait:
+            await_preparation(directory)
         if (directory / UNFINISHED_NAME).exists():
             fail(f"init or join hasn't finished preparing {directory}: run that command again")
         if not config_file.exists():
@@ -211,6 +235,12 @@ def run_member(
     config: ClusterConfig, server_id: int, directory: Path, listen: str | None, *, log_to_stderr: bool
 ) -> None:
     """Run a server of a cluster until a signal stops it."""
+    server = config.server(server_id)
+    if listen is not None:
+        server = ports.with_host(server, listen)
+    if missing := await_addresses(ports.addresses_of(server)):
+        fail(missing, notify.EXIT_TRY_AGAIN)
+    notify.status("reading the data")
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with (
@@ -221,9 +251,6 @@ def run_member(
             shutdown.handled_signals() as stopped,
         ):
             stop_reason.clear(directory)
-            server = config.server(server_id)
-            if listen is not None:
-                server = ports.with_host(server, listen)
             try:
                 ports.check_free(ports.addresses_of(server))
             except ports.AddressUnusable as error:
@@ -252,6 +279,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
 
     """
     end, why, status = "stopped", None, EXIT_UNUSABLE
+    os_error_status = EXIT_UNUSABLE
     try:
         async with trio.open_nursery() as watching:
             watching.start_soon(collector.Collector().run)
@@ -259,6 +287,9 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
                 watching.start_soon(_cancel_at_signal, nursery.cancel_scope)
                 is_by_client = await nursery.start(serve_it, *arguments)
                 log.info("serving", extra={"pid": os.getpid()})
+                notify.ready()
+                if notify.is_service():  # From now on, an error of the system isn't due to the configuration.
+                    os_error_status = notify.EXIT_TRY_AGAIN
             if not nursery.cancel_scope.cancel_called:
                 end = "stopped by a client" if is_by_client() else "stopped after leaving the cluster"
             stopped()
@@ -275,7 +306,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
     except* OSError as group:
         error = _first(group)
         where = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
-        why = f"{where}{getattr(error, 'strerror', None) or error}"
+        why, status = f"{where}{getattr(error, 'strerror', None) or error}", status if why else os_error_status
     if why is not None:
         _refuse(why, status)
     log.info(end)

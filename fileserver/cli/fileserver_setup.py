@@ -9,6 +9,7 @@ import os
 import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, SERVICE_DIRECTORY
 from fileserver.model.join_tokens import JoinToken, pin_of
 from fileserver.setup.directory import SetupError, prepared
+from fileserver.systemd.ownership import handed_back
 from raftnode.network.tls.files import CertificateError
 from raftnode.storage.errors import StorageError
 
@@ -39,6 +41,13 @@ def _check_listen(_context: click.Context, _option: click.Parameter, listen: str
     if listen is not None and not is_host(listen):
         raise click.BadParameter(f"{listen!r} is not a host name or IP address")
     return listen
+
+
+def _check_aliases(_context: click.Context, _option: click.Parameter, aliases: tuple[str, ...]) -> tuple[str, ...]:
+    for alias in aliases:
+        if "*" in alias or not is_host(alias):
+            raise click.BadParameter(f"{alias!r} is not a host name or IP address")
+    return aliases
 
 
 def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -67,6 +76,12 @@ def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
             callback=_check_listen,
             help="Where the server will listen, if --host isn't an address of this machine; '*' means everywhere.",
         ),
+        click.option(
+            "--service",
+            "as_service",
+            is_flag=True,
+            help="Also install and start the server under systemd, and wait until it is healthy. This needs root.",
+        ),
     ]
     for option in reversed(options):
         command = option(command)
@@ -75,6 +90,15 @@ def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.command()
 @_machine_options
+@click.option(
+    "--alias",
+    "aliases",
+    multiple=True,
+    metavar="HOST",
+    callback=_check_aliases,
+    help="A further name by which clients reach any server, such as a load balancer's. It becomes one of http_hosts, "
+    "which all certificates name. Repeat it for several.",
+)
 @click.option("--admin-token-file", metavar="FILE", help="Give the admin the token in this file, not a random one.")
 @click.option(
     "--certificate-lifetime",
@@ -88,6 +112,8 @@ def init(
     host: str | None,
     port: int | None,
     listen: str | None,
+    as_service: bool,
+    aliases: tuple[str, ...],
     admin_token_file: str | None,
     lifetime_seconds: int,
 ) -> None:
@@ -98,7 +124,8 @@ def init(
     """
     from fileserver.setup import addresses, founding  # noqa: PLC0415
 
-    with _explained(directory):
+    start = _starter(directory, listen, as_service=as_service)
+    with _explained(directory), handed_back(directory):
         if config := prepared(directory):
             if config.wants_vote:
                 raise SetupError(f"the server in {directory} has joined a cluster: choose another --dir for a new one")
@@ -106,14 +133,14 @@ def init(
         else:
             admin_token = _admin_token(admin_token_file)
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
-            config, join_token = founding.found(directory, server, listening, admin_token, lifetime_seconds)
+            config, join_token = founding.found(directory, server, listening, admin_token, lifetime_seconds, aliases)
             print(f"admin token: {admin_token if admin_token_file is None else f'(in {admin_token_file})'}")
             print(f"join token: {join_token.text()}")
         login = (
             f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"
         )
         print(f"on your own machine: {as_typed('bin/fs login')} {login}")
-    _start(config, listen)
+    start()
 
 
 @click.command()
@@ -134,6 +161,7 @@ def join(
     host: str | None,
     port: int | None,
     listen: str | None,
+    as_service: bool,
     replaces: int | None,
 ) -> None:
     """Prepare a further server of a cluster, with a token from init or from bin/fs members invite.
@@ -142,7 +170,8 @@ def join(
     """
     from fileserver.setup import addresses, joining  # noqa: PLC0415
 
-    with _explained(directory):
+    start = _starter(directory, listen, as_service=as_service)
+    with _explained(directory), handed_back(directory):
         token = _join_token(token_words, token_file)
         if config := prepared(directory):
             if pin_of(_authority(config)) != token.pin:
@@ -157,13 +186,17 @@ def join(
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
             config = joining.join(directory, server, listening, token, replaces or 0)
             print(f"joined as server {config.servers[0].server_id} at {server.client}")
-    _start(config, listen)
+    start()
 
 
-def _start(config: ClusterConfig, listen: str | None) -> None:
-    """Say how to start the server."""
-    options = ["--dir", str(config.directory), *(("--listen", listen) if listen else ())]
-    print(f"start the server with: {as_typed('bin/fileserver')} {shlex.join(options)}")
+def _starter(directory: Path, listen: str | None, *, as_service: bool) -> Callable[[], None]:
+    """Return what starts the server, or says how. End the program now if its service couldn't run."""
+    if as_service:
+        from fileserver.cli import service_option  # noqa: PLC0415
+
+        return partial(service_option.run, service_option.planned(directory, listen))
+    options = ["--dir", str(directory), *(("--listen", listen) if listen else ())]
+    return partial(print, f"start the server with: {as_typed('bin/fileserver')} {shlex.join(options)}")
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from fileserver.cli.common import PathOption, fail
+from fileserver.systemd.ownership import handed_back
 
 _SERVER = re.compile(r"server-([0-9]+)")
 
@@ -15,7 +16,8 @@ _SERVER = re.compile(r"server-([0-9]+)")
 def directories_of(context: click.Context, argument: Path | None, option: Path | None) -> list[Path]:
     """Return the named directory, or those of all servers in it. End the program if it has no server.
 
-    It may be an argument, or the option ``--dir`` before or after the command.
+    It may be an argument, or the option ``--dir`` before or after the command. A service gets its files back
+    when the command ends.
     """
     parent = context.parent
     directory = argument or option or (None if parent is None else parent.params["directory"])
@@ -23,6 +25,7 @@ def directories_of(context: click.Context, argument: Path | None, option: Path |
         raise click.UsageError("name the directory of a server, such as data/server-3")
     if not directory.is_dir():
         fail(f"{directory}: there is no such directory")
+    context.with_resource(handed_back(directory))
     return servers_in(directory) or [directory]
 
 

@@ -37,7 +37,12 @@ ADMIN_NAME: Final = "admin"
 
 
 def found(
-    directory: Path, server: ServerConfig, listening: ServerConfig, admin_token: str, lifetime_seconds: int
+    directory: Path,
+    server: ServerConfig,
+    listening: ServerConfig,
+    admin_token: str,
+    lifetime_seconds: int,
+    aliases: tuple[str, ...] = (),
 ) -> tuple[ClusterConfig, JoinToken]:
     """Prepare a cluster of one server, and return its configuration and a token for further servers.
 
@@ -48,6 +53,7 @@ def found(
     config = ClusterConfig(
         cluster=DEFAULT_CLUSTER_NAME,
         servers=(server,),
+        http_hosts=aliases,
         new_cluster=False,
         tls=TLS,
         authority_key=AUTHORITY_KEY_NAME,

@@ -4,6 +4,7 @@ These tests install packages from the index that pip is configured to use. ``bin
 """
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -87,7 +88,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for line in (ROOT / ".dockerignore").read_text().splitlines():
         if line.startswith("!"):
             path = ROOT / line[1:]
-            (shutil.copytree if path.is_dir() else shutil.copy)(path, source / path.name)
+            (shutil.copytree if path.is_dir() else shutil.copy)(path, source / line[1:])
     run(sys.executable, "-m", "pip", "--quiet", "wheel", "--no-deps", "--wheel-dir", directory, source)
     return next(directory.iterdir())
 
@@ -107,6 +108,32 @@ def test_a_wheel_and_python_statemachine_work_together(wheel: Path, tmp_path: Pa
     run(environment / "bin" / "python", "-c", f"{imports_quintet}; {imports_the_other}")
     pip(environment, "uninstall", "--yes", "quintet")
     run(environment / "bin" / "python", "-c", imports_the_other)
+
+
+def test_the_installer(tmp_path: Path) -> None:
+    """It installs the locked versions for everybody, can be repeated, and a failed upgrade changes nothing."""
+    checkout, prefix, on_path = tmp_path / "checkout", tmp_path / "opt", tmp_path / "bin"
+    shutil.copytree(ROOT, checkout, ignore=shutil.ignore_patterns(".*", "tests", "data", "__pycache__"))
+    before = {*checkout.rglob("*")}
+    install = ("sh", "-c", 'umask 077; exec "$@"', "sh", checkout / "bin/install", "--prefix", prefix, "--bin", on_path)
+    assert run(*install).startswith(f"installed {run(on_path / 'quintet-fs', '--version').strip()} in ")
+    assert "already installed" in run(*install)
+    assert {*checkout.rglob("*")} == before
+    assert all(path.stat().st_mode & 0o004 for path in prefix.rglob("*"))
+
+    inside = prefix / "current/bin/python"
+    versions = "from importlib.metadata import *; print(*(f'{each.name}=={each.version}' for each in distributions()))"
+    locked = re.findall(r"(?m)^\S+==\S+(?= \\)", (ROOT / "requirements.lock").read_text())
+    assert {*locked} <= {*run(inside, "-c", versions).lower().replace("_", "-").split()}
+    unit = "from fileserver.systemd.unit import *; print(*this_program(), shipped(NAME), end='')"
+    expected = f"{prefix}/bin/quintet-fileserver {(ROOT / 'deploy/systemd/quintet.service').read_text()}"
+    assert run(prefix.joinpath("current").resolve() / "bin/python", "-c", unit) == expected
+
+    (checkout / "requirements.lock").write_text("not a requirement\n")
+    done = subprocess.run(install, env=ENVIRONMENT, capture_output=True, text=True, check=False)
+    assert (done.returncode, "nothing was installed" in done.stderr.splitlines()[-1]) == (2, True)
+    assert [*(prefix / "releases").iterdir()] == [(prefix / "current").resolve()]
+    run(on_path / "quintet-fs", "--version")
 
 
 def test_a_source_distribution_has_the_manual(tmp_path: Path) -> None:

@@ -28,6 +28,7 @@ FOLDERS = {
         "server",
         "local_cluster",
         "setup",
+        "systemd",
         "testing",
         "pytest_plugin",
         "cli",

@@ -7,7 +7,6 @@ import logging
 import os
 import resource
 import signal
-import socket
 import sys
 import tempfile
 from contextlib import suppress
@@ -17,7 +16,7 @@ from typing import Final
 
 import click
 
-from fileserver.cli.common import PathOption, check_directory, discard_output, fail, warn
+from fileserver.cli.common import EXIT_UNUSABLE, PathOption, check_directory, discard_output, fail, warn
 from fileserver.cli.fs_commands.connection import client_options
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
@@ -25,10 +24,11 @@ from fileserver.cli.terminal import one_line
 from fileserver.client.errors import OutcomeUnknownError
 from fileserver.client.options import Options as ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
-from fileserver.mount.fuse.mounting import LostWritesError, MountError, check_system, checked_directory
+from fileserver.mount.fuse.mounting import LostWritesError, MountBrokeError, MountError, check_system, checked_directory
 from fileserver.mount.options import Options
 from fileserver.protocol.fields import NOBODY
 from fileserver.protocol.requests import MOUNT_MARK, Introduce
+from fileserver.systemd import notify
 
 _DISK_TEMPORARY: Final = "/var/tmp"
 """Unlike /tmp, this is hardly ever in memory."""
@@ -93,6 +93,8 @@ def mount(
             uvloop.run(_serve(client, options, directory))
     except LostWritesError as error:
         fail(str(error), EXIT_STATUS[OutcomeUnknownError])
+    except MountBrokeError as error:
+        fail(str(error), notify.EXIT_TRY_AGAIN if notify.is_service() else EXIT_UNUSABLE)
     except MountError as error:
         fail(str(error))
 
@@ -131,6 +133,4 @@ def _announce(line: str) -> None:
         print(one_line(line, sys.stdout), flush=True)
     except OSError:  # The mount is of use without a reader.
         discard_output()
-    if address := os.environ.get("NOTIFY_SOCKET"):
-        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
-            manager.sendto(b"READY=1", "\0" + address[1:] if address.startswith("@") else address)
+    notify.ready()

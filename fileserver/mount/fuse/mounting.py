@@ -28,6 +28,10 @@ class MountError(Exception):
     """A directory can't be mounted or served. The text is one line with the cause and the fix."""
 
 
+class MountBrokeError(MountError):
+    """A mount that was working has failed, so mounting again may help."""
+
+
 class LostWritesError(MountError):
     """The mount has ended without saving all the writes that it had accepted."""
 

@@ -18,7 +18,7 @@ from fileserver.mount.file_system import FileSystem
 from fileserver.mount.fuse import wire
 from fileserver.mount.fuse.dispatcher import Dispatcher
 from fileserver.mount.fuse.invalidations import Invalidations
-from fileserver.mount.fuse.mounting import LostWritesError, MountError, MountPoint
+from fileserver.mount.fuse.mounting import LostWritesError, MountBrokeError, MountError, MountPoint
 from fileserver.mount.fuse.operations import Operations, Request
 from fileserver.mount.fuse.wire import Feature
 from fileserver.mount.options import Options
@@ -46,7 +46,7 @@ class Mount:
         self._is_connected = False
 
     def end(self, failure: str | None = None) -> None:
-        """Let `serve` unmount, save and return; with a ``failure``, it raises MountError instead."""
+        """Let `serve` unmount, save and return; with a ``failure``, it raises MountBrokeError instead."""
         self._failure = self._failure or failure
         self._files.begin_to_end()
         self._ending.set()
@@ -87,7 +87,7 @@ class Mount:
             on_mounted(self._files.was_empty)
             await self._ending.wait()
         if self._failure is not None:  # This comes first, because systemd restarts a mount only after a failure.
-            raise MountError(self._failure)
+            raise MountBrokeError(self._failure)
         if self._files.has_lost_writes:
             raise LostWritesError("some writes couldn't be saved: check the files that are named above")
 

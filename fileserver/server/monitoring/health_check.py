@@ -47,8 +47,9 @@ def _own_certificate(config_file: Path, directory: Path) -> ssl.SSLContext | Non
     from fileserver.config import load_config  # noqa: PLC0415 - it takes time, and the check runs every few seconds
     from raftnode.network.tls.certificates import client_context  # noqa: PLC0415
 
+    prepared = directory / "cluster.json"  # by init or join
     for pid_file in directory.glob("server-*/pid"):
-        config = load_config(config_file)
+        config = load_config(config_file if config_file.exists() else prepared)
         tls, files = config.tls_of("http"), config.tls_files("http", int(pid_file.parent.name.removeprefix("server-")))
         if tls is not None and files is not None and tls.client_cert == "required":
             return client_context(files)

@@ -46,6 +46,13 @@ def test_what_init_prints_and_writes(machine):
     assert invoke("fileserver", "check", machine.directory).returncode == 0
 
 
+def test_the_certificate_names_the_aliases(machine):
+    assert b"'files:80' is not a host" in machine.prepare("init", "--alias", "files:80").stderr
+    assert machine.prepare("init", "--alias", "files.example.com").returncode == 0
+    certificate = (machine.directory / "server.pem").read_text().partition(ssl.PEM_FOOTER)
+    assert b"files.example.com" in ssl.PEM_cert_to_DER_cert("".join(certificate[:2]))
+
+
 def test_running_it_again_changes_nothing(site, machine):
     site.found()
     before = contents(machine.directory)

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import signal
 import stat
 import subprocess
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.clusters import ROOT
+from tests.support.clusters import ROOT, program_environment
 from tests.support.mounts import (
     MakeMount,
     error_number,
@@ -141,11 +143,13 @@ def test_writes_lost_at_the_end_give_status_5(cluster: testing.Cluster, make_mou
     assert "file: changes were not saved" in mount.errors()
 
 
-@pytest.mark.parametrize(("is_unmounted", "status"), [(True, 5), (False, 2)])
+@pytest.mark.parametrize(("is_unmounted", "status"), [(True, 5), (False, 75)])
 def test_after_lost_writes_systemd_can_tell_an_unmount_from_a_failure(
-    cluster: testing.Cluster, make_mount: MakeMount, is_unmounted: bool, status: int
+    cluster: testing.Cluster, make_mount: MakeMount, tmp_path: Path, is_unmounted: bool, status: int
 ) -> None:
-    mount = make_mount(options=("--timeout", "2")).ready()
+    environment = program_environment() | {"NOTIFY_SOCKET": str(tmp_path / "systemd")}
+    environment.pop("SYSTEMD_EXEC_PID", None)
+    mount = make_mount(options=("--timeout", "2"), env=environment).ready()
     with writer_of(mount.path / "file") as run:  # The process exits without looking at the result of a close.
         cluster.kill()
         run("os.write(file, b'new')")
@@ -155,5 +159,6 @@ def test_after_lost_writes_systemd_can_tell_an_unmount_from_a_failure(
         os.kill(*children(mount.process.pid), signal.SIGKILL)
     assert mount.exit_status() == status
     assert "file: changes were not saved" in mount.errors()
-    unit = (ROOT / "deploy/systemd/quintet-mount@.service").read_text().splitlines()
-    assert (f"RestartPreventExitStatus={status}" in unit) == is_unmounted
+    unit = (ROOT / "deploy/systemd/quintet-mount@.service").read_text()
+    (final,) = re.findall(r"(?m)^RestartPreventExitStatus=(.*)", unit)
+    assert (str(status) in final.split()) == is_unmounted

@@ -1,4 +1,4 @@
-"""A server with the options, the health check and the host names that containers of ``deploy/`` have."""
+"""A server with the options, the health check and the host names that services and containers of ``deploy/`` have."""
 
 from __future__ import annotations
 
@@ -39,6 +39,18 @@ async def test_the_health_check(make_cluster: MakeCluster, certificates: Path, t
     await eventually("a server without a majority is unhealthy", lambda: says(b"HTTP Error 503"))
     cluster.launch(2)
     await eventually("it is healthy", lambda: says(None))
+
+
+async def test_a_service_is_ready_without_a_majority(make_cluster: MakeCluster) -> None:
+    """Otherwise no machine could finish booting, or restart its server, while most of the others are down."""
+    cluster = make_cluster(3)
+    with trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_DGRAM) as systemd:
+        await systemd.bind(f"\0{cluster.directory.name}-{cluster.port(1)}")
+        cluster.variables = {"NOTIFY_SOCKET": f"@{systemd.getsockname()[1:].decode()}"}
+        cluster.launch(1)
+        while not (await systemd.recv(1000)).startswith(b"READY=1"):
+            pass
+    await (await trio.open_tcp_stream("127.0.0.1", cluster.port(1))).aclose()
 
 
 async def test_the_names_of_kubernetes_services_are_accepted(make_cluster: MakeCluster) -> None:

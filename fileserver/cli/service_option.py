@@ -1,0 +1,123 @@
+"""``--service`` of ``init`` and ``join``: start the server under systemd, and wait until it is healthy."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from fileserver.cli.common import explain, fail, warn
+from fileserver.client import Client, ClientError
+from fileserver.local_cluster.local_server import LocalServer
+from fileserver.model.problems import BEHIND_ENTRIES_MAX, CRITICAL, Status, problems_of
+from fileserver.systemd import service
+from fileserver.systemd.requirements import ServiceError
+from fileserver.systemd.service import Service
+from fileserver.systemd.unit import NAME
+from raftnode.network.tls.files import CertificateError
+
+EXIT_UNHEALTHY: Final = 1
+PATIENCE_SECONDS: Final = 60.0
+"""How long to wait for a server that makes no progress."""
+_POLL_SECONDS: Final = 0.25
+_REPORT_SECONDS: Final = 3.0
+_ANSWER_SECONDS: Final = 2.0
+
+
+@attrs.frozen
+class Obstacle:
+    """Why a server isn't healthy yet."""
+
+    text: str
+    progress: object = None
+    """Changes for as long as the server advances."""
+
+
+def planned(directory: Path, listen: str | None) -> Service:
+    """Return the service for a directory that may not be prepared yet. End the program if it couldn't run."""
+    with _explained():
+        return Service.plan(directory, listen)
+
+
+def run(planned_service: Service) -> None:
+    """Install and start the service, and wait until its server is healthy. Otherwise end the program."""
+    sys.stdout.flush()  # The tokens must get out even if somebody ends the wait.
+    with _explained():
+        if planned_service.install():
+            warn(f"{service.UNIT_FILE} has changed, which takes effect with `systemctl restart {NAME}`")
+        service.start()
+        _wait_until_healthy(planned_service.unit.directory)
+    print(f"{NAME} is running and healthy, and starts at boot")
+
+
+def obstacle_in(status: Status) -> Obstacle | None:
+    """Return what keeps a server from being a full member. The state of other members doesn't count."""
+    own = next((each for each in status["servers"] if each["id"] == status["id"]), None)
+    missing_bytes = status.get("content", {}).get("missing_bytes")
+    if problem := next((each for each in problems_of(status) if each.severity == CRITICAL), None):
+        # Once a server has caught up, its applied index only shows that clients write.
+        is_behind = status.get("behind_entries", 0) > BEHIND_ENTRIES_MAX
+        return Obstacle(problem.message, (is_behind and status["applied_index"], missing_bytes))
+    if own is None or not own["voter"]:
+        return Obstacle(f"server {status['id']} has no vote yet")
+    return None
+
+
+def _wait_until_healthy(directory: Path) -> None:
+    last, reported, invocation = None, None, ""
+    advanced_at = reported_at = time.monotonic()
+    while True:
+        state = service.state()
+        if not state.is_running and not state.is_starting:
+            why = service.last_words(state.invocation or invocation)
+            fail(f"{NAME} has stopped: {why}; correct that, and run this command again", EXIT_UNHEALTHY)
+        invocation = state.invocation
+        # Reading the data takes as long as it takes, and the server gives up by itself on a missing address.
+        obstacle = _ask(directory) if state.is_running else Obstacle(state.status or "starting", time.monotonic())
+        if obstacle is None:
+            return
+        now = time.monotonic()
+        if obstacle != last:
+            last, advanced_at = obstacle, now
+        if now - advanced_at > PATIENCE_SECONDS:
+            advice = "it keeps trying; see `journalctl -u quintet`, and check that the servers can reach each other"
+            fail(f"{NAME} runs, but {obstacle.text}; {advice}", EXIT_UNHEALTHY)
+        if obstacle.text != reported and now - reported_at > _REPORT_SECONDS:
+            warn(f"{NAME}: {obstacle.text} ...")
+            reported, reported_at = obstacle.text, now
+        time.sleep(_POLL_SECONDS)
+
+
+def _ask(directory: Path) -> Obstacle | None:
+    servers = (LocalServer.read(path.parent) for path in directory.glob("server-*/pid"))
+    server = next(filter(None, servers), None)
+    if server is None:
+        return Obstacle(f"its server hasn't recorded its address in {directory}")
+    try:
+        with Client([server.address], timeout_seconds=_ANSWER_SECONDS, tls=server.tls) as client:
+            obstacle = obstacle_in(client.status())
+    except (ClientError, CertificateError) as error:
+        obstacle = Obstacle(f"its server doesn't answer: {error}")
+    return obstacle and attrs.evolve(obstacle, progress=(obstacle.progress, _received_bytes(server.directory)))
+
+
+def _received_bytes(directory: Path) -> int:
+    """Return how much of a snapshot has arrived, which the status doesn't tell."""
+    with suppress(FileNotFoundError):
+        return sum(path.stat().st_size for path in directory.glob("snapshot-*.tmp"))
+    return 0
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except ServiceError as error:
+        fail(f"--service: {error}")
+    except OSError as error:
+        fail(f"--service: {explain(error)}")

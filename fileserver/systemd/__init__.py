@@ -1,0 +1,6 @@
+"""Running under systemd. The units are in ``deploy/systemd``, and the wheel has them in this folder.
+
+* ``notify``, ``starting``: what a running service tells systemd, with messages and with its exit status
+* ``unit``, ``requirements``, ``service``: what ``--service`` writes, checks and does
+* ``ownership``: keeps the service's files its own when root uses them
+"""

@@ -1,0 +1,63 @@
+"""The text of the unit that ``--service`` installs: ``deploy/systemd/quintet.service``, with this machine's paths."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from fileserver.local_cluster.registry import SERVICE_DIRECTORY
+
+NAME: Final = "quintet.service"
+PACKAGE_PARENT: Final = Path(__file__).resolve().parents[2]
+"""The checkout, or ``site-packages``."""
+
+
+@attrs.frozen
+class Unit:
+    """What differs between machines. No value may contain white space, quotes, backslashes or ``$``."""
+
+    program: tuple[str, ...]
+    directory: Path
+    listen: str | None = None
+
+    def text(self) -> str:
+        """Return the content of the unit's file."""
+        listen = () if self.listen is None else ("--listen", self.listen)
+        command = " ".join((*self.program, "--dir", str(self.directory), *listen, "--log-to-stderr"))
+        lines = {"ExecStart": f"ExecStart={command}"}
+        if self.directory != SERVICE_DIRECTORY:
+            lines["RequiresMountsFor"] = f"RequiresMountsFor={self.directory}"
+            lines["StateDirectory"] = f"ReadWritePaths={self.directory}"
+        return re.sub(
+            r"(?m)^(\w+)=.*",
+            lambda line: lines[line[1]].replace("%", "%%") if line[1] in lines else line[0],
+            shipped(NAME),
+        )
+
+    @classmethod
+    def parse(cls, text: str) -> Unit | None:
+        """Return the values in a unit's file; None unless its command has the form that `text` writes."""
+        found = re.search(
+            r"(?m)^ExecStart=(.+) --dir (\S+)(?: --listen (\S+))? --log-to-stderr$", text.replace("%%", "%")
+        )
+        return None if found is None else cls(tuple(found[1].split()), Path(found[2]), found[3])
+
+
+def shipped(name: str) -> str:
+    """Return a unit of ``deploy/systemd``."""
+    in_wheel = Path(__file__).with_name("units")
+    return ((in_wheel if in_wheel.is_dir() else PACKAGE_PARENT / "deploy" / "systemd") / name).read_text("utf-8")
+
+
+def this_program() -> tuple[str, ...]:
+    """Return the command that runs this installation's ``bin/fileserver``, also after an upgrade."""
+    environment = Path(sys.prefix)
+    candidates = [Path(sys.executable).with_name("quintet-fileserver"), PACKAGE_PARENT / "bin" / "fileserver"]
+    if environment.parent.name == "releases":  # bin/install removes old releases.
+        candidates.insert(0, environment.parents[1] / "bin" / "quintet-fileserver")
+    found = next((each for each in candidates if each.is_file()), None)
+    return (sys.executable, "-m", "fileserver.cli", "fileserver") if found is None else (str(found),)

@@ -1,0 +1,112 @@
+"""What ``--service`` checks and writes. ``tests/project/deploy/test_under_systemd.py`` installs real services."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from fileserver.cli.service_option import obstacle_in
+from fileserver.systemd.ownership import handed_back
+from fileserver.systemd.requirements import HIDDEN, ServiceError, check_directory, check_program
+from fileserver.systemd.unit import NAME, Unit, shipped
+
+INSTALLED = ("/opt/quintet/bin/quintet-fileserver",)
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+
+
+def settings(text: str) -> set[str]:
+    return {*re.findall(r"(?m)^\w+=.*", text)}
+
+
+def test_the_usual_unit_is_the_shipped_one() -> None:
+    assert Unit(INSTALLED, Path("/var/lib/quintet")).text() == shipped(NAME)
+
+
+def test_the_units_of_servers_differ_only_in_what_they_run() -> None:
+    different = settings(shipped(NAME)) ^ settings(shipped("quintet@.service"))
+    assert {each.partition("=")[0] for each in different} == {"Description", "ExecStart", "RequiresMountsFor"}
+
+
+def test_another_directory_is_writable_and_mounted_first(tmp_path: Path) -> None:
+    unit = Unit(("/bin/sh", "-m"), Path("/srv/100%/quintet"), "*")
+    assert settings(unit.text()) - settings(shipped(NAME)) == {
+        "ExecStart=/bin/sh -m --dir /srv/100%%/quintet --listen * --log-to-stderr",
+        "ReadWritePaths=/srv/100%%/quintet",
+        "RequiresMountsFor=/srv/100%%/quintet",
+    }
+    assert Unit.parse(unit.text()) == unit
+    if shutil.which("systemd-analyze"):
+        (tmp_path / NAME).write_text(unit.text())
+        done = subprocess.run(
+            ["systemd-analyze", "verify", tmp_path / NAME], capture_output=True, text=True, check=False
+        )
+        assert NAME not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("directory", "expected"),
+    [
+        *((f"{each}/quintet", f"its sandbox hides {each};") for each in HIDDEN),
+        ("/run/quintet", "lost at the next boot"),
+        ("/srv/my files", "' ' has a meaning"),
+        ("/srv/a\nUser=root", r"'\n' has a meaning"),
+    ],
+)
+def test_directories_that_the_service_could_not_use(directory: str, expected: str) -> None:
+    with pytest.raises(ServiceError, match=f"{re.escape(expected)}.* choose another --dir"):
+        check_directory(Path(directory))
+
+
+def test_a_checkout_in_a_home_directory() -> None:
+    with pytest.raises(ServiceError, match=r"hides /home; install Quintet with `sudo bin/install`"):
+        check_program(Unit(("/home/anna/quintet/bin/fileserver",), Path("/var/lib/quintet")))
+
+
+@as_root
+@pytest.mark.parametrize("named", ["service", "service/server-1"])
+def test_root_hands_back_its_files_but_nothing_that_links_lead_to(tmp_path: Path, named: str) -> None:
+    directory, outside = tmp_path / "service", tmp_path / "outside"
+    for each in (directory, outside):
+        each.mkdir()
+    shutil.chown(directory, "nobody")
+    for name in ("hard", "soft"):
+        (outside / name).touch()
+    (directory / "hard").hardlink_to(outside / "hard")
+    (directory / "soft").symlink_to(outside / "soft")
+    (directory / "folder").symlink_to(outside)
+
+    def fail_halfway() -> None:
+        with handed_back(tmp_path / named, "nobody"):
+            (directory / "server-1").mkdir()
+            (directory / "server-1/log").touch()
+            raise SystemExit
+
+    with pytest.raises(SystemExit):
+        fail_halfway()
+    assert {path.owner() for path in (directory / "server-1", directory / "server-1/log")} == {"nobody"}
+    assert {path.owner() for path in (tmp_path, outside, *outside.iterdir())} == {"root"}
+
+
+@as_root
+def test_root_keeps_its_files_in_other_directories(tmp_path: Path) -> None:
+    shutil.chown(tmp_path, "daemon")
+    with handed_back(tmp_path, "nobody"):
+        (tmp_path / "log").touch()
+    assert (tmp_path / "log").owner() == "root"
+
+
+def test_a_server_is_healthy_once_it_has_caught_up_and_votes() -> None:
+    def obstacle(own: dict[str, bool], **status: object) -> str | None:
+        servers = [{"id": 1, "voter": True, "alive": False}, {"id": 2, **own}]
+        found = obstacle_in({"id": 2, "applied_index": 7, "servers": servers, "problems": [], **status})
+        return found and found.text
+
+    behind = {"kind": "behind", "severity": "critical", "message": "server 2 is catching up", "advice": "Wait."}
+    assert obstacle({"voter": True, "wanted": True}, problems=[behind]) == "server 2 is catching up"
+    assert obstacle({"voter": False, "wanted": False}) == "server 2 has no vote yet"
+    assert obstacle({"voter": True, "wanted": True}, problems=[{**behind, "severity": "warning"}]) is None
