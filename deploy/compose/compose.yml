@@ -1,3 +1,5 @@
+# secure.yml has TLS and users. This file is for a cluster that you configure by hand, and has neither.
+#
 # Five servers on one machine, with the same ports as those of bin/start_cluster. In the checkout:
 #
 #   docker compose -f deploy/compose/compose.yml up --build --wait

@@ -1,3 +1,5 @@
+# secure.yml has TLS and users. This file is for a cluster that you configure by hand, and has neither.
+#
 # Five servers, for Kubernetes 1.28 or newer. Push the image of deploy/container/Containerfile to your registry, put its name
 # below, and run `kubectl apply -f deploy/kubernetes/quintet.yml`. In the cluster, clients use quintet-client:8080,
 # and S3 clients http://quintet-client:8380.

@@ -1,0 +1,154 @@
+"""``secure.yml`` for Compose and Kubernetes: run the lines of its header, with processes on loopback as containers."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+import yaml
+
+from fileserver.client import Client, DeniedError, TlsFiles
+from fileserver.server.monitoring.health_check import urlopen
+from tests.project.deploy.test_deployment import DEPLOY, instruction, local_command, loopback
+from tests.support.clusters import program_command, program_environment
+from tests.support.processes import Process
+from tests.support.programs import awaited, invoke, one_line
+
+VOLUME: Final = "/var/lib/quintet"
+RUNTIME: Final = """
+docker() { shift; [ $1 != exec ] || inside "$@"; }
+kubectl() { [ $1 != exec ] || inside "$@"; }
+inside() {
+    shift; case $1 in -?) shift; esac
+    name=$1; shift; [ $1 != -- ] || shift
+    QUINTET_DIR=$VOLUMES/$name "$@"
+}
+"""
+"""What is left of both programs if the containers are running processes."""
+
+
+def documents(path: str) -> list[dict[str, Any]]:
+    return [*yaml.safe_load_all((DEPLOY / path).read_text())]
+
+
+def container_of(objects: list[dict[str, Any]]) -> dict[str, Any]:
+    (container,) = objects[-1]["spec"]["template"]["spec"]["containers"]
+    return container
+
+
+def header_lines(path: Path) -> list[str]:
+    """Return the indented blocks of the comment with which a file begins."""
+    blocks = re.findall(r"(?m)(?:^#   .*\n)+", path.read_text().partition("\n\n")[0] + "\n")
+    return [re.sub(r"(?m)^#   ", "", block) for block in blocks]
+
+
+class Containers(ExitStack):
+    def __init__(self, kind: str, volumes: Path) -> None:
+        super().__init__()
+        self.kind, self.volumes, self.found = kind, volumes, documents(f"{kind}/secure.yml")
+        self.processes: dict[int, Process] = {}
+
+    def start(self, number: int) -> None:
+        """Start a container with an empty volume, and wait until it says so."""
+        name = f"quintet-{number}"
+        (self.volumes / name / "lost+found").mkdir(parents=True)
+        if self.kind == "compose":
+            service = self.found[0]["services"][name]
+            assert service["volumes"] == [f"data-{number}:{VOLUME}"]
+            command = service["entrypoint"]
+        else:
+            command = container_of(self.found)["command"]
+        command = local_command(command, {VOLUME: str(self.volumes / name), "*": loopback(100 + number)})
+        log = self.volumes / f"{name}.log"
+        with log.open("wb") as file:
+            process = self.enter_context(Process(command, env=program_environment(), stdout=file, stderr=file))
+        self.callback(process.kill)
+        self.processes[number] = process
+        awaited(lambda: "waiting for init or join" in log.read_text(), process)
+
+    def run(self, script: str) -> str:
+        script = re.sub(r"--host quintet-(\d|\$n)\S*", rf"--host {loopback(10)}\1", script).replace(" --listen '*'", "")
+        for name in ("fs", "fileserver"):
+            script = f'quintet-{name}() {{ {shlex.join(program_command(name))} "$@"; }}\n{script}'
+        environment = program_environment() | {"VOLUMES": str(self.volumes)}
+        command = ["bash", "-o", "pipefail", "-ec", RUNTIME + script]
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(("kind", "alias"), [("compose", "localhost"), ("kubernetes", "quintet-client.default.svc")])
+def test_set_up_and_lose_the_first_volume(tmp_path: Path, kind: str, alias: str) -> None:
+    (script,) = header_lines(DEPLOY / kind / "secure.yml")
+    with Containers(kind, tmp_path) as containers:
+        for number in (1, 2, 3):
+            containers.start(number)
+        output = containers.run(script.replace("in 2 3 4 5;", "in 2 3;"))
+        tokens = re.findall(r"(?m)^(?:admin|join) token: (\S+)", output)
+        tls = TlsFiles(ca=shutil.copy(tmp_path / "quintet-2/ca.pem", tmp_path))
+        with Client(f"{loopback(102)}:8080", tls=tls, auth=("admin", tokens[0]), timeout_seconds=60) as admin:
+            admin.write("greeting", b"hello")
+        with Client(f"{loopback(103)}:8080", tls=tls, timeout_seconds=60) as stranger, pytest.raises(DeniedError):
+            stranger.read("greeting")
+        assert alias in (tmp_path / "quintet-3/cluster.json").read_text()
+        for log in tmp_path.glob("*.log"):
+            assert not any(token in log.read_text() for token in tokens)
+
+        containers.processes[1].kill()
+        containers.processes[1].wait()
+        shutil.rmtree(tmp_path / "quintet-1")
+        containers.start(1)
+        loop_and_wait = script[script.index("for n in") :]
+        containers.run(loop_and_wait.replace("quintet-1", "quintet-2").replace("in 2 3 4 5;", "in 1;"))
+        with Client(f"{loopback(101)}:8080", tls=tls, auth=("admin", tokens[0]), timeout_seconds=60) as admin:
+            assert admin.read("greeting").content == b"hello"
+            assert [each["id"] for each in admin.status()["servers"]] == [1, 2, 3]
+
+        urlopen(f"http://{loopback(101)}:8180/health", str(tmp_path / "missing"), str(tmp_path / "quintet-1"))
+        if kind == "kubernetes":
+            container = container_of(containers.found)
+            for probe in (container[f"{each}Probe"]["httpGet"] for each in ("startup", "liveness", "readiness")):
+                assert probe["scheme"] == "HTTPS"
+                urlopen(f"https://{loopback(101)}:8180{probe['path']}", directory=str(tmp_path / "quintet-1"))
+            hook = container["lifecycle"]["preStop"]["exec"]["command"][-1].removesuffix("; sleep 3")
+            hook = f"export QUINTET_DIR={VOLUME}; {hook}".replace(VOLUME, str(tmp_path / "quintet-3"))
+            assert "would keep serving without server 3" in containers.run(hook)
+
+
+def test_a_waiting_container_stops_at_once(tmp_path: Path) -> None:
+    with Containers("compose", tmp_path) as containers:
+        containers.start(1)
+        containers.processes[1].terminate()
+        assert containers.processes[1].wait(60) == 0
+    assert [path.name for path in (tmp_path / "quintet-1").iterdir()] == ["lost+found"]
+
+
+def test_the_volume_of_a_cluster_that_was_configured_by_hand_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "server-1").mkdir()
+    done = invoke("fileserver", "--dir", tmp_path, "--wait")
+    assert (done.returncode, "add --config and --id" in one_line(done)) == (2, True)
+
+
+def test_the_files_differ_from_the_plain_ones_only_in_how_servers_start() -> None:
+    (plain,), (secure,) = documents("compose/compose.yml"), documents("compose/secure.yml")
+    assert plain["name"] != secure["name"]
+    for name, service in plain["services"].items():
+        del service["command"], service["configs"], secure["services"][name]["entrypoint"]
+    assert plain["services"] == secure["services"]
+    assert secure["x-server"]["healthcheck"]["test"][1:] == instruction("HEALTHCHECK")
+
+    (_, *plain), secure = documents("kubernetes/quintet.yml"), documents("kubernetes/secure.yml")
+    one, other = container_of(plain), container_of(secure)
+    del plain[-1]["spec"]["template"]["spec"]["volumes"], one["volumeMounts"][1]
+    del one["args"], one["env"], one["lifecycle"], other["command"], other["lifecycle"]
+    for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+        del other[probe]["httpGet"]["scheme"]
+    assert plain == secure
