@@ -63,7 +63,9 @@ def make_certificates(
     from fileserver.server.certificates.authority import LASTING, Authority, Validity, hosts_of  # noqa: PLC0415
 
     def from_now(valid_days: int) -> Validity:
-        return Validity(time.time() - _BACKDATED_SECONDS, time.time() + min(valid_days, _DAYS_MAX) * _DAY_SECONDS)
+        now = time.time()
+        end = now + min(valid_days, _DAYS_MAX) * _DAY_SECONDS
+        return Validity(min(now, end) - _BACKDATED_SECONDS, end)
 
     hosts = {f"server-{each.server_id}": hosts_of(each, config) for each in config.servers} if config else {}
     hosts |= {name: set() for name in clients}
