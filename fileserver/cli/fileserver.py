@@ -287,6 +287,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
                 watching.start_soon(_cancel_at_signal, nursery.cancel_scope)
                 is_by_client = await nursery.start(serve_it, *arguments)
                 log.info("serving", extra={"pid": os.getpid()})
+                notify.status("")
                 notify.ready()
                 if notify.is_service():  # From now on, an error of the system isn't due to the configuration.
                     os_error_status = notify.EXIT_TRY_AGAIN

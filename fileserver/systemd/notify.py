@@ -20,8 +20,8 @@ def is_service() -> bool:
 
 
 def ready() -> None:
-    """Let ``systemctl start`` return, and the services that wait for this one start. Clear the status."""
-    _send("READY=1\nSTATUS=")
+    """Let ``systemctl start`` return, and the services that wait for this one start."""
+    _send("READY=1")
 
 
 def status(text: str) -> None:

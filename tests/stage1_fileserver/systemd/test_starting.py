@@ -31,7 +31,7 @@ def systemd(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
 def test_messages_arrive(systemd: socket.socket) -> None:
     notify.status("reading /srv/\udcff")
     notify.ready()
-    assert [systemd.recv(100), systemd.recv(100)] == [b"STATUS=reading /srv/?", b"READY=1\nSTATUS="]
+    assert [systemd.recv(100), systemd.recv(100)] == [b"STATUS=reading /srv/?", b"READY=1"]
 
 
 def test_a_missing_socket_does_no_harm(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -48,7 +48,7 @@ async def test_a_service_is_ready_without_a_majority(make_cluster: MakeCluster) 
         await systemd.bind(f"\0{cluster.directory.name}-{cluster.port(1)}")
         cluster.variables = {"NOTIFY_SOCKET": f"@{systemd.getsockname()[1:].decode()}"}
         cluster.launch(1)
-        while not (await systemd.recv(1000)).startswith(b"READY=1"):
+        while await systemd.recv(1000) != b"READY=1":
             pass
     await (await trio.open_tcp_stream("127.0.0.1", cluster.port(1))).aclose()
 
