@@ -1,0 +1,80 @@
+# A nightly backup of the cluster in quintet.yml or secure.yml, onto a volume of its own. Put the name of your image below.
+# Then make the cluster's user, store its token, and make the first backup:
+#
+#   token=$(kubectl exec quintet-1 -- quintet-fs users add backup --backup)
+#   printf %s "$token" | kubectl create secret generic quintet-backup --from-file=token=/dev/stdin
+#   kubectl apply -f deploy/kubernetes/quintet-backup.yml
+#   kubectl create job quintet-backup-first --from=cronjob/quintet-backup
+#
+# For secure.yml, first uncomment the three lines that end in "TLS", and store the authority's certificate:
+#
+#   kubectl exec quintet-1 -- cat /var/lib/quintet/ca.pem | kubectl create configmap quintet-ca --from-file=ca.pem=/dev/stdin
+#
+# Choose a storage class with hard links that doesn't share the servers' disks. --with-keys needs a user with --backup-keys.
+# See docs/backups.md.
+
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: quintet-backup
+  labels: {app.kubernetes.io/name: quintet-backup}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 30Gi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: quintet-backup
+  labels: {app.kubernetes.io/name: quintet-backup}
+spec:
+  schedule: "0 2 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      activeDeadlineSeconds: 82800 # A job that hangs would keep the next one from starting.
+      podFailurePolicy: # Try again while the cluster is down. A refusal, lost content and a full disk need a person.
+        rules:
+          - action: FailJob
+            onExitCodes: {operator: In, values: [2, 5, 6]}
+      template:
+        metadata:
+          labels: {app.kubernetes.io/name: quintet-backup} # With the servers' label, the services would select this pod.
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch # Otherwise each start would open all backups to the group.
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: backup
+              image: quintet
+              command: [quintet-fs, backup, --into, /backups/quintet, --keep, "30"]
+              env:
+                - {name: QUINTET_SERVERS, value: "quintet-client:8080"}
+                # - {name: QUINTET_CA, value: /etc/quintet/ca.pem} # TLS
+                - {name: QUINTET_USER, value: backup}
+                - name: QUINTET_TOKEN
+                  valueFrom:
+                    secretKeyRef: {name: quintet-backup, key: token}
+              resources:
+                requests: {cpu: 250m, memory: 512Mi}
+                limits: {memory: 512Mi}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: backups, mountPath: /backups}
+                # - {name: ca, mountPath: /etc/quintet} # TLS
+          volumes:
+            - name: backups
+              persistentVolumeClaim: {claimName: quintet-backup}
+            # - {name: ca, configMap: {name: quintet-ca}} # TLS
