@@ -10,8 +10,8 @@
 #   done
 #   docker compose exec quintet-1 quintet-fs health --wait 5m
 #
-# init prints the admin's token and a line with `quintet-fs login`. Run that with localhost in place of quintet-1. Use
-# `exec` and not `run`, whose output would put the tokens into a container's log.
+# init prints the admin's token and a line with `quintet-fs login`. Run that with localhost:8080,localhost:8081,localhost:8082
+# as the address. Use `exec` and not `run`, whose output would put the tokens into a container's log.
 #
 # A container with an empty volume only waits, so it never founds a second cluster. If a volume was lost, repeat the
 # join for that container, with a token from any other.

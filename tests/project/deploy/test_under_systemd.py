@@ -37,7 +37,6 @@ while stop.is_alive():
     with Client(sys.argv[1:], tls=TlsFiles(ca="/var/lib/quintet/ca.pem"), auth=auth) as client:
         client.write("shop/count", str(count := count + 1))
         assert client.read("shop/count").content == b"%d" % count
-print(count)
 """
 """A program that connects anew for each change, so that it sees every certificate and token."""
 
@@ -96,8 +95,8 @@ def join(machine: Machine, token: str, options: str = "") -> None:
 
 
 def voters(machine: Machine) -> list[int]:
-    program = "from fileserver.client import *; import json; "
-    program += f"print(json.dumps(Client('{machine.address}', tls=TlsFiles(ca='/var/lib/quintet/ca.pem')).status()))"
+    client = f"Client('{machine.address}:8080', tls=TlsFiles(ca='/var/lib/quintet/ca.pem'))"
+    program = f"from fileserver.client import *; import json; print(json.dumps({client}.status()))"
     status = json.loads(machine.run(f'/opt/quintet/current/bin/python -c "{program}"'))
     return [each["id"] for each in status["servers"] if each["voter"]]
 
@@ -110,7 +109,7 @@ def test_the_life_of_a_cluster(make_machines: MakeMachines) -> None:
     with ThreadPoolExecutor() as threads:
         [*threads.map(join, (second, third), (token, token))]
     # The last machine is somebody's laptop until it joins.
-    sixth.run(f"echo {admin_token} | {printed('on your own machine', output)}")
+    sixth.run(f"QUINTET_TOKEN={admin_token} {printed('on your own machine', output)}")
     sixth.run("quintet-fs health && quintet-fs write greeting hello")
     process = show(second, "MainPID")
     join(second, token)
@@ -128,11 +127,14 @@ def test_the_life_of_a_cluster(make_machines: MakeMachines) -> None:
         return {machine.run("sha256sum /var/lib/quintet/server.pem") for machine in members}
 
     sixth.run(f"quintet-fs users add shop --write shop/ >token; cat >load.py <<EOF{LOAD}EOF")
-    command = sixth.command(f"/opt/quintet/current/bin/python load.py {' '.join(each.address for each in members)}")
-    with Process(command, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as load:
+    servers = " ".join(f"{each.address}:8080" for each in members)
+    command = sixth.command(f"/opt/quintet/current/bin/python load.py {servers}")
+    with Process(command, env=ENVIRONMENT, stdin=subprocess.PIPE) as load:
         before = certificates()
+        until("the load has begun", lambda: sixth.succeeds("quintet-fs read shop/count"))
         sixth.run("quintet-fs users token shop --keep-old 20s >new; cp token old")
-        until("the old token has been used", lambda: sixth.succeeds("quintet-fs read shop/count"))
+        count = sixth.run("quintet-fs read shop/count")
+        until("the old token has been used", lambda: int(sixth.run("quintet-fs read shop/count")) > int(count) + 2)
         sixth.run("mv new token")
         for _ in range(2):  # The first certificates have expired after this.
             until("all certificates are renewed", lambda: certificates().isdisjoint(before))  # noqa: B023
@@ -143,8 +145,8 @@ def test_the_life_of_a_cluster(make_machines: MakeMachines) -> None:
         until(
             "the old token ends", lambda: not sixth.succeeds("quintet-fs --user shop --token-file old stat shop/count")
         )
-        count, _ = load.communicate()
-    assert (load.returncode, int(count) > 10) == (0, True)
+        load.communicate()
+    assert load.returncode == 0
 
     fifth.run("""sed -i.good 's/"cluster"/"clutser"/' /var/lib/quintet/cluster.json""")
     assert "clutser" in refusal(fifth, "quintet-fileserver --dir /var/lib/quintet --check-config")
@@ -160,6 +162,7 @@ def test_the_life_of_a_cluster(make_machines: MakeMachines) -> None:
     second.start()
     assert second.run("systemctl is-system-running --wait") == "running"
     assert show(second, "SubState") == ["running"]
+    assert "no leader" in refusal(second, f"quintet-fileserver join {token} --service", 1)
     for machine in members[1:]:
         machine.start()
     sixth.run("quintet-fs health --wait 2m")
