@@ -6,7 +6,7 @@
 #   docker compose exec quintet-1 quintet-fs health --wait 5m
 #   for n in 2 3 4 5; do
 #     docker compose exec -T quintet-1 quintet-fs members invite |
-#       docker compose exec -T quintet-$n quintet-fileserver join --token-file /dev/stdin --host quintet-$n
+#       docker compose exec -T quintet-$n quintet-fileserver join --token-file - --host quintet-$n
 #   done
 #   docker compose exec quintet-1 quintet-fs health --wait 5m
 #

@@ -2,13 +2,13 @@
 # registry, and put its name below. Then, in the checkout:
 #
 #   kubectl apply -f deploy/kubernetes/secure.yml
-#   kubectl wait --for=jsonpath='{.status.phase}'=Running --timeout=5m pod quintet-1 quintet-2 quintet-3 quintet-4 quintet-5
+#   for n in 1 2 3 4 5; do until kubectl exec quintet-$n -- true; do sleep 2; done; done
 #   kubectl exec quintet-1 -- quintet-fileserver init --host quintet-1.quintet --listen '*' --alias quintet-client \
 #     --alias quintet-client.default --alias quintet-client.default.svc --alias quintet-client.default.svc.cluster.local
 #   kubectl exec quintet-1 -- quintet-fs health --wait 5m
 #   for n in 2 3 4 5; do
 #     kubectl exec quintet-1 -- quintet-fs members invite |
-#       kubectl exec -i quintet-$n -- quintet-fileserver join --token-file /dev/stdin --host quintet-$n.quintet --listen '*'
+#       kubectl exec -i quintet-$n -- quintet-fileserver join --token-file - --host quintet-$n.quintet --listen '*'
 #   done
 #   kubectl exec quintet-1 -- quintet-fs health --wait 5m
 #

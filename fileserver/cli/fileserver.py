@@ -41,7 +41,7 @@ from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile, stop_reason
 from fileserver.server.exposure import SILENCE
 from fileserver.server.server import serve
-from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, SetupError, prepared
+from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME
 from fileserver.systemd import notify
 from fileserver.systemd.ownership import handed_back
 from fileserver.systemd.starting import await_addresses, restarted_after_crash
@@ -151,12 +151,16 @@ def main(
 
 
 def await_preparation(directory: Path) -> None:
-    """Wait while a directory is empty or being prepared. Raises OSError."""
-    with suppress(SetupError):  # The caller says what is wrong with a directory that has something else.
-        if prepared(directory) is None:
-            warn(f"waiting for init or join to prepare {directory}; if it had a server before, use join")
-        while prepared(directory) is None:
-            time.sleep(_POLL_SECONDS)
+    """Wait while a directory has no server, or is being prepared. Raises OSError."""
+
+    def has_server() -> bool:
+        has_files = (directory / CONFIG_NAME).exists() or any(directory.glob("server-*"))
+        return has_files and not (directory / UNFINISHED_NAME).exists()  # The mark is written before the files.
+
+    if not has_server():
+        warn(f"waiting for init or join to prepare {directory}; if it had a server before, use join")
+    while not has_server():
+        time.sleep(_POLL_SECONDS)
 
 
 def prepared_server(directory: Path, *, wait: bool) -> tuple[Path, int]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -145,7 +146,11 @@ def init(
 
 @click.command()
 @click.argument("token_words", nargs=-1, metavar="TOKEN")
-@click.option("--token-file", metavar="FILE", help=f"Read the token from this file. {TOKEN_VARIABLE} works too.")
+@click.option(
+    "--token-file",
+    metavar="FILE",
+    help=f"Read the token from this file; - is standard input. {TOKEN_VARIABLE} works too.",
+)
 @_machine_options
 @click.option(
     "--replace",
@@ -245,7 +250,10 @@ def _join_token(words: tuple[str, ...], file: str | None) -> JoinToken:
     if words and file is not None:
         raise click.UsageError("pass either TOKEN or --token-file")
     try:
-        text = read_token(file) if file is not None else "".join(words) or os.environ.get(TOKEN_VARIABLE)
+        if file == "-":  # In a container, /dev/stdin may belong to another user.
+            text: str | None = sys.stdin.read().strip()
+        else:
+            text = read_token(file) if file is not None else "".join(words) or os.environ.get(TOKEN_VARIABLE)
         if not text:
             raise ValueError(f"the join token is missing from the command line, --token-file and {TOKEN_VARIABLE}")
         return JoinToken.parse(text)

@@ -27,7 +27,7 @@ kubectl() { [ $1 != exec ] || inside "$@"; }
 inside() {
     shift; case $1 in -?) shift; esac
     name=$1; shift; [ $1 != -- ] || shift
-    QUINTET_DIR=$VOLUMES/$name "$@"
+    QUINTET_DIR=$VOLUMES/$name TMPDIR=$VOLUMES/$name "$@"
 }
 """
 """What is left of both programs if the containers are running processes."""
@@ -66,8 +66,9 @@ class Containers(ExitStack):
             command = container_of(self.found)["command"]
         command = local_command(command, {VOLUME: str(self.volumes / name), "*": loopback(100 + number)})
         log = self.volumes / f"{name}.log"
+        environment = program_environment() | {"TMPDIR": str(self.volumes / name)}
         with log.open("wb") as file:
-            process = self.enter_context(Process(command, env=program_environment(), stdout=file, stderr=file))
+            process = self.enter_context(Process(command, env=environment, stdout=file, stderr=file))
         self.callback(process.kill)
         self.processes[number] = process
         awaited(lambda: "waiting for init or join" in log.read_text(), process)
@@ -91,7 +92,7 @@ def test_set_up_and_lose_the_first_volume(tmp_path: Path, kind: str, alias: str)
     with Containers(kind, tmp_path) as containers:
         for number in (1, 2, 3):
             containers.start(number)
-        output = containers.run(script.replace("in 2 3 4 5;", "in 2 3;"))
+        output = containers.run(script.replace(" 3 4 5;", " 3;"))
         tokens = re.findall(r"(?m)^(?:admin|join) token: (\S+)", output)
         tls = TlsFiles(ca=shutil.copy(tmp_path / "quintet-2/ca.pem", tmp_path))
         with Client(f"{loopback(102)}:8080", tls=tls, auth=("admin", tokens[0]), timeout_seconds=60) as admin:
@@ -106,7 +107,7 @@ def test_set_up_and_lose_the_first_volume(tmp_path: Path, kind: str, alias: str)
         containers.processes[1].wait()
         shutil.rmtree(tmp_path / "quintet-1")
         containers.start(1)
-        loop_and_wait = script[script.index("for n in") :]
+        loop_and_wait = script[script.index("for n in 2") :]
         containers.run(loop_and_wait.replace("quintet-1", "quintet-2").replace("in 2 3 4 5;", "in 1;"))
         with Client(f"{loopback(101)}:8080", tls=tls, auth=("admin", tokens[0]), timeout_seconds=60) as admin:
             assert admin.read("greeting").content == b"hello"
