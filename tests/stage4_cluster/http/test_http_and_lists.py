@@ -74,7 +74,9 @@ async def test_health_names_a_server_that_refuses_this_one(make_cluster: MakeClu
 
         async def names_the_clusters(server_id: int = server_id) -> bool:
             code, body = await get(cluster, server_id, "/health")
-            return code == 503 and b"'under-test'" in body and b"'another-one'" in body
+            reason, *problems = body.splitlines()
+            is_listed = any(b"can't connect to server %d" % (3 - server_id) in each for each in problems)
+            return code == 503 and b"'under-test'" in reason and b"'another-one'" in reason and is_listed
 
         await eventually("it gives the reason", names_the_clusters)
 
