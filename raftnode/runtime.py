@@ -41,7 +41,7 @@ class Runtime(Protocol):
         """The function that makes a blocking call while other tasks continue. Cancelling waits for its end."""
 
     async def sleep(self, microseconds: int) -> None:
-        """Sleep; with 0, let other tasks run once."""
+        """Sleep; with 0, let other tasks run once. A long sleep may be inexact (:mod:`raftnode.eventloop.ticks`)."""
 
     async def wait_until(self, signal: Signal, deadline_us: int) -> None:
         """Wait for the signal, but not beyond the deadline."""

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-import trio
+from raftnode.eventloop.ticks import sleep_roughly
 
 INTERVAL_SECONDS: Final = 0.2
 SLOW_SECONDS: Final = 0.002
@@ -34,7 +34,7 @@ class Collector:
     async def run(self) -> None:
         """Tick until cancelled."""
         while True:
-            await trio.sleep(1.5 * INTERVAL_SECONDS)  # Long enough that each tick of a busy process is due.
+            await sleep_roughly(1.5 * INTERVAL_SECONDS)  # Long enough that each tick of a busy process is due.
             self.tick()
 
     def tick(self) -> None:

@@ -25,6 +25,7 @@ from fileserver.config import ClusterConfig, ConfigError
 from fileserver.config.addresses import ALL_INTERFACES
 from fileserver.host.tls_acceptor import TlsPort
 from fileserver.model.problems import seconds_until_expiring
+from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.sockets.tls_network import PeerTls
 from raftnode.network.tls.certificates import AlertingObject, ReplaceableContext, client_context, server_context
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
@@ -99,7 +100,7 @@ class Encryption:
     async def follow_files(self) -> None:
         """Use certificates that have changed for new connections, until cancelled."""
         while self._all:
-            await trio.sleep(CHECK_SECONDS)
+            await sleep_roughly(CHECK_SECONDS)
             await trio.to_thread.run_sync(self.renew)
 
     def renew(self) -> None:

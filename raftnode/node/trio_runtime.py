@@ -8,6 +8,7 @@ from typing import Any, Protocol
 import trio
 
 from raftnode.eventloop.clock import WakingClock
+from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.node.node import Node, Sender
 from raftnode.runtime import RunBlocking, Signal
 
@@ -50,7 +51,7 @@ class TrioRuntime:
 
     async def sleep(self, microseconds: int) -> None:
         """See Runtime."""
-        await trio.sleep(microseconds / 1e6)
+        await sleep_roughly(microseconds / 1e6)
 
     async def wait_until(self, signal: Signal, deadline_us: int) -> None:
         """See Runtime."""

@@ -196,7 +196,7 @@ async def test_requests_cost_no_more_than_they_did(counted: Cluster, case: Case)
 
 async def test_idle_servers_wake_only_for_heartbeats_and_a_few_timers(tmp_path: Path) -> None:
     """A busy machine makes them wake less often per second, not more."""
-    heartbeats_per_second, timers_per_second = 10, 40
+    heartbeats_per_second, timers_per_second = 10, 8
     cluster = Cluster(tmp_path, nodes=3, heartbeat_ms=1000 // heartbeats_per_second, election_timeout_ms=[1500, 2000])
 
     async def sleep_enough() -> bool:

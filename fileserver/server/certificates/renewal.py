@@ -16,6 +16,7 @@ import trio
 from fileserver.config import ClusterConfig
 from fileserver.host.durable_file import write_durably
 from fileserver.server.certificates.authority import Authority, Validity, hosts_of, own_files
+from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.tls.files import CertificateError, TlsFiles
 
 RENEWAL_SHARE: Final = 1 / 3
@@ -72,5 +73,7 @@ class Renewal:
     async def run(self) -> None:
         """Check regularly, until cancelled."""
         while True:
-            await trio.sleep(min(self._config.certificate_lifetime_seconds / _CHECKS_PER_LIFETIME, _CHECK_SECONDS_MAX))
+            await sleep_roughly(
+                min(self._config.certificate_lifetime_seconds / _CHECKS_PER_LIFETIME, _CHECK_SECONDS_MAX)
+            )
             await trio.to_thread.run_sync(self.check)

@@ -14,6 +14,7 @@ from fileserver.server.backend.members import Announcement, as_member, members_o
 from fileserver.server.directory import identity, members_file, stop_reason
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.stop_reason import StopReason
+from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from statemachine.interface.configuration import Configuration
@@ -63,7 +64,7 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
             obstacle = why
             if why is not None:
                 _log.warning("a new server has to wait for its vote", extra={"why": why})
-        await trio.sleep(LOOK_SECONDS)
+        await sleep_roughly(LOOK_SECONDS)
 
 
 def _was_removed_before(node: Node, transport: Transport) -> bool:

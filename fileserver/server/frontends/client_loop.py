@@ -37,6 +37,7 @@ from fileserver.server.service.service import Service
 from fileserver.server.service.tally import RELAYED
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.polling import READABLE, WRITABLE
+from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.tls.tls_socket import RECORD_BYTES_MAX, TlsSocket
 
 RECEIVE_BYTES: Final = 64 * 1024
@@ -377,7 +378,7 @@ class ClientLoop:
         """End connections that make no progress, until cancelled."""
         limits, service = self._limits, self.service
         while True:
-            await trio.sleep(limits.check_seconds)
+            await sleep_roughly(limits.check_seconds)
             now = self._now = trio.current_time()
             needs_sign_in = service.access.must_sign_in()
             for connection in list(self._connections.values()):

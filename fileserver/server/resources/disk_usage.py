@@ -10,6 +10,8 @@ from typing import Final
 import attrs
 import trio
 
+from raftnode.eventloop.ticks import sleep_roughly
+
 CHECK_SECONDS: Final = 5
 
 
@@ -26,7 +28,7 @@ class DiskUsage:
         self._directory = directory
         while True:
             await trio.to_thread.run_sync(self._look, abandon_on_cancel=True)
-            await trio.sleep(CHECK_SECONDS)
+            await sleep_roughly(CHECK_SECONDS)
 
     def has_room(self, size_bytes: int) -> bool:
         """Return whether content may fit. Look again before saying no, since files may have just been deleted."""

@@ -31,6 +31,7 @@ from fileserver.server.resources.free_memory import FreeMemory, Memory
 from fileserver.store.commands.changes import LOOSE_PARTS_BYTES_MAX
 from fileserver.store.content.medium import LOOSE_BYTES_MAX
 from fileserver.store.store import Store
+from raftnode.eventloop.ticks import sleep_roughly
 
 RESERVE_FRACTION: Final = 8
 RESERVE_BYTES_MIN: Final = 512 << 20
@@ -101,7 +102,7 @@ class MemoryWatch:
                 memory, reserves = measure()
                 if blobs is not None:
                     await self._resize_cache(blobs, memory)
-            await trio.sleep(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
+            await sleep_roughly(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
 
     def check(self) -> None:
         """Bring `refusal` up to date now. Do nothing unless `watch` has begun and the memory can be measured."""
