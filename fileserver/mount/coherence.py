@@ -52,6 +52,7 @@ class Coherence:
         """Begin to watch. Raises ClientError."""
         await self._watcher.start()
         self._noticed = self._watcher.feed.position or 0
+        self._nodes.answers.trusted_until = self._remote.driver.lease_time() + _TRUST_SECONDS
 
     def close(self) -> None:
         """End the watch."""
@@ -68,7 +69,8 @@ class Coherence:
                 await driver.sleep(_CONFIRM_SECONDS)
             self._take_events()
             was_trusted = nodes.is_trusted
-            nodes.is_trusted = driver.lease_time() < max(self._watcher.feed.confirmed_at, started_at) + _TRUST_SECONDS
+            nodes.answers.trusted_until = max(self._watcher.feed.confirmed_at, started_at) + _TRUST_SECONDS
+            nodes.is_trusted = driver.lease_time() < nodes.answers.trusted_until
             if was_trusted and not nodes.is_trusted:
                 nodes.doubt_all()
 

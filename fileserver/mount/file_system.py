@@ -3,6 +3,7 @@
 This module keeps the handles, and passes the rest on:
 
 * :mod:`~fileserver.mount.nodes` has what the mount believes, and :mod:`~fileserver.mount.coherence` keeps that true.
+* :mod:`~fileserver.mount.answers` has what only a mount with ``--cached`` remembers.
 * :mod:`~fileserver.mount.tree` changes names, and :mod:`~fileserver.mount.listings` lists them.
 * :mod:`~fileserver.mount.contents` reads and writes.
 * :mod:`~fileserver.mount.locks` locks, and :mod:`~fileserver.mount.lease` fences.
@@ -76,7 +77,7 @@ class FileSystem:
         self._coherence: Final = Coherence(
             self._remote, self._nodes, kernel, lambda: (each.node for each in self._files.values())
         )
-        self._lease: Final = LeaseHolder(self._remote, folder, options)
+        self._lease: Final = LeaseHolder(self._remote, self._nodes.answers, folder, options)
         self._contents: Final = Contents(
             self._remote, self._nodes, self._coherence, self._lease, options, self._note_failure
         )
@@ -174,7 +175,7 @@ class FileSystem:
     # Names
 
     async def lookup(self, process: Process, parent: int, leaf: bytes) -> Stat:
-        """Return an entry of a directory, as the cluster has it now."""
+        """Return an entry of a directory, as the cluster has it now. Only its absence may come from a cache."""
         retry = self._retries.pop(process.pid, None)
         node = await self._tree.find(process, self._nodes[parent], leaf)
         if retry is not None:
@@ -298,10 +299,12 @@ class FileSystem:
         return self._nodes.seen_through(parent, self._nodes.stat(node)), opened
 
     async def open(self, process: Process, node: int, flags: int) -> Opened:
-        """Open a file as the cluster has it now, and truncate it if the flags say so."""
+        """Open a file as the cluster or a usable cache has it now, and truncate it if the flags say so."""
         subject, now = self._nodes[node], self._remote.driver.now()
         failed_at, looked_up = self._retries.pop(process.pid, (now, None))
-        if not subject.is_gone:
+        # A writer always asks: it would otherwise lose its data to a file that was replaced a moment ago.
+        is_known = self._nodes.answers.are_usable and not (subject.is_stale or _is_for_writing(flags))
+        if not (subject.is_gone or is_known):
             await self._coherence.refresh(subject)
         # The kernel retries only once, and a file can be replaced again and again. The retry's lookup is recent enough.
         is_retry = looked_up is subject and now < failed_at + _RETRY_SECONDS
@@ -316,7 +319,7 @@ class FileSystem:
         return await self._open(process, subject, flags)
 
     async def _open(self, process: Process, node: Node, flags: int) -> Opened:
-        is_writable = flags & os.O_ACCMODE != os.O_RDONLY or bool(flags & os.O_TRUNC)
+        is_writable = _is_for_writing(flags)
         if is_writable:
             self._lease.check_writable()
             if not self._may_write_all:  # Shells ignore the error of a close.
@@ -457,6 +460,10 @@ class FileSystem:
     async def test_lock(self, handle: int, lock: FileLock) -> FileLock | None:
         """Return a lock that is in the way of another."""
         return await self._locks.test(self._files[handle].node, lock)
+
+
+def _is_for_writing(flags: int) -> bool:
+    return flags & os.O_ACCMODE != os.O_RDONLY or bool(flags & os.O_TRUNC)
 
 
 def _is_surely_permitted(process: Process, file: Stat) -> bool:

@@ -30,6 +30,7 @@ from fileserver.model.file_locks import Coverage, Span
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListLocks
+from fileserver.mount.answers import Answers
 from fileserver.mount.exclusion import Mutex
 from fileserver.mount.options import Options
 from fileserver.mount.remote import Remote, RequestError, Send, failure
@@ -49,7 +50,7 @@ class FencedError(OSError):
 class LeaseHolder:
     """Holds one lease after the other. A lease begins with the first lock, and is renewed while any is claimed."""
 
-    def __init__(self, remote: Remote, folder: Name, options: Options) -> None:
+    def __init__(self, remote: Remote, answers: Answers, folder: Name, options: Options) -> None:
         self.word = b""
         """Names the lease; empty while the mount has no lease, or has suspended it."""
         self.claims: Final[dict[int, tuple[Span, ...]]] = {}
@@ -62,6 +63,7 @@ class LeaseHolder:
         """The store's version when the present lease was resumed; 0 if it wasn't."""
         self._remote: Final = remote
         self._driver: Final = remote.driver
+        self._answers: Final = answers
         self._folder: Final = folder
         self._report: Final = options.report
         self.is_read_only: Final = options.is_read_only or options.at is not None
@@ -120,7 +122,10 @@ class LeaseHolder:
         def send(seconds: float | None) -> Awaitable[Reply]:
             return session.call(proposal, seconds) if content is None else upload_from(session, proposal, content)
 
-        return expect(int, await self.use(word, send))
+        try:
+            return expect(int, await self.use(word, send))
+        finally:
+            self._answers.forget_changed_by(commands)
 
     async def use(self, word: bytes, send: Send) -> Reply:
         """Return the reply to a request that depends on a lease, and suspend a lease that has become unreliable."""

@@ -12,6 +12,7 @@ from typing import Final
 
 from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.names import path_of
+from fileserver.mount.answers import Listed
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.interface import LEAF_BYTES_MAX, Entry, Stat
 from fileserver.mount.nodes import Node, NodeTable, split
@@ -74,7 +75,7 @@ class Listing:
         """Take the next page, unless the directory turns out to have moved. Its old name would seem empty."""
         directory, generation = self.directory, self._nodes.generation
         prefix, marker = directory.name, directory.file
-        listed = await self._remote.list(prefix, PAGE_FILES, start=prefix + after if after else b"", with_folders=True)
+        listed = await (self._list(prefix, prefix + after) if after else self._first_page(prefix))
         if directory is not self._nodes.root and (after or not listed):
             await self._coherence.refresh(directory)
             may_be_back = not listed and directory.file.version != marker.version
@@ -87,6 +88,16 @@ class Listing:
             if name != after and _is_valid(_leaf_of(name)) and name + b"/" not in files:
                 self._page[len(self._names)] = file
                 self._names.append(name)
+
+    async def _first_page(self, prefix: Name) -> Listed:
+        answers, number = self._nodes.answers, self.directory.number
+        if (listed := answers.get(prefix, number)) is None:
+            with answers.asking(prefix, number) as keep:
+                keep(listed := await self._list(prefix, b""))
+        return listed
+
+    async def _list(self, prefix: Name, start: Name) -> Listed:
+        return await self._remote.list(prefix, PAGE_FILES, start=start, with_folders=True)
 
     async def _markers(self, names: list[Name]) -> dict[Name, File | None]:
         """Return the markers of directories, which a listing with folders leaves out."""

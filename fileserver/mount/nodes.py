@@ -29,6 +29,7 @@ from sortedcontainers import SortedDict
 from fileserver.client.session import Driver
 from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.names import AFTER_ALL_PATHS, path_of
+from fileserver.mount.answers import BYTES_MAX, CACHE_SECONDS, Answers
 from fileserver.mount.attributes import Metadata, metadata_in
 from fileserver.mount.edits import Edits, PrivateCopy
 from fileserver.mount.exclusion import Mutex
@@ -36,8 +37,6 @@ from fileserver.mount.former_names import FormerNames
 from fileserver.mount.interface import ROOT, KernelCache, Stat
 from fileserver.mount.options import Options
 
-CACHE_SECONDS: Final = 60
-"""The watch ends a cached entry much sooner if the file changes."""
 _RECENT_NAMES: Final = 5000
 _DISPLACED_SECONDS: Final = 2.0
 """The kernel has long forgotten a node's old name after this time."""
@@ -165,6 +164,7 @@ class NodeTable:
         """Whether changes are known to arrive. If not, every node stays stale."""
         self.changing: Final[dict[Node, None]] = {}
         """The nodes with a change in flight. Its events can't be told from those of other machines until it ends."""
+        self.answers: Final = Answers(driver.lease_time, BYTES_MAX if options.is_cached else 0)
         self._driver: Final = driver
         self._kernel: Final = kernel
         self._options: Final = options
@@ -307,6 +307,8 @@ class NodeTable:
         """Take an answer about a node, unless a later one has come first."""
         if 0 < file.version < node.file.version or node.is_gone:
             return
+        if file.version > max(node.file.version, node.heard):  # The answer has overtaken its event.
+            self.answers.forget(name, exists=True)
         if node.name != name:
             self._displace(node)
             if node.is_directory:  # What it contains has moved too, and those events may not have arrived yet.
@@ -379,6 +381,7 @@ class NodeTable:
 
     def notice(self, name: Name, version: int, *, is_removal: bool) -> None:
         """Take an event."""
+        self.answers.forget(name, exists=not is_removal)
         self._remember(name, version)
         is_known_marker = bool(self._markers.pop(name, 0))
         if name.endswith(b"/") and not is_removal:
@@ -422,6 +425,7 @@ class NodeTable:
         """Make all nodes stale, and all answers in flight, because events may have been missed."""
         self.generation += 2
         self._markers.clear()
+        self.answers.clear()
         for node in self._by_number.values():
             if node.is_taken:  # Its pages are mapped, and fetching one in an outage would end the program with SIGBUS.
                 node.doubt()
@@ -450,6 +454,7 @@ class NodeTable:
             self._kernel.drop_content(node.number)
 
     def _displace(self, node: Node) -> None:
+        self.answers.forget(node.name)
         self.drop_entry(node)
         node.displaced = Displacement(self._driver.now(), node.name_ticket or self.former_names.ticket(), set())
         self._kernel.drop_stat(node.number)

@@ -18,6 +18,8 @@ class Options(NamedTuple):
     folder: bytes = b""
     """A path that is empty or ends in a slash."""
     is_read_only: bool = False
+    is_cached: bool = False
+    """Whether lookups, listings and opens for reading may lag behind other machines, as far as the watch does."""
     at: int | datetime | None = None
     """The instant of the past to show, which implies `is_read_only`."""
     skips_unknown: bool = False

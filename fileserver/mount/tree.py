@@ -72,13 +72,15 @@ class Tree:
     # Finding
 
     async def find(self, process: Process, parent: Node, leaf: bytes) -> Node:
-        """Ask the cluster for an entry of a directory."""
+        """Ask the cluster for an entry of a directory, unless it is known to be missing."""
         nodes = self._nodes
         async with self.mutex:
             while True:
                 generation = nodes.generation
-                name, file = await self._existing(await self._name_in(process, parent, leaf))
+                name, file = await self._look_up(await self._name_in(process, parent, leaf), parent)
                 known = nodes.named(name)
+                if known is None or known.identity != file.identity:  # A cached listing may not have this file yet.
+                    nodes.answers.forget(name, exists=True)
                 if known is not None and known.is_directory and known.identity != file.identity:
                     await self._coherence.refresh(known)  # This tells a new marker from a new directory.
                 if (node := nodes.install(name, file, generation)) is not None:
@@ -93,6 +95,15 @@ class Tree:
             raise failure(errno.EILSEQ) from None
         await self._coherence.enter(process, parent)
         return _checked(parent.name + name_of(leaf))
+
+    async def _look_up(self, name: Name, parent: Node) -> tuple[Name, File]:
+        answers = self._nodes.answers
+        if answers.get(name, parent.number) is None:
+            with answers.asking(name, parent.number) as keep:
+                if (found := await self._ask(name)) is not None:
+                    return found
+                keep(())
+        raise failure(errno.ENOENT)
 
     async def _existing(self, name: Name) -> tuple[Name, File]:
         if (found := await self._ask(name)) is None:

@@ -38,6 +38,7 @@ _DISK_TEMPORARY: Final = "/var/tmp"
 @click.argument("paths", nargs=-1, metavar="[FOLDER] DIR")
 @click.option("--read-only", is_flag=True, help="Refuse all changes.")
 @click.option("--allow-other", is_flag=True, help="Let other users of this machine in, as the files' modes allow.")
+@click.option("--cached", is_flag=True, help="Read faster, but see other machines' changes some milliseconds later.")
 @AT
 @SKIP_UNKNOWN
 @click.option(
@@ -52,6 +53,7 @@ def mount(
     paths: tuple[str, ...],
     read_only: bool,
     allow_other: bool,
+    cached: bool,
     at: int | datetime | None,
     skips_unknown: bool,
     spool: Path | None,
@@ -76,6 +78,7 @@ def mount(
         options = Options(
             folder=os.fsencode(folder and f"{folder}/"),
             is_read_only=read_only or at is not None,
+            is_cached=cached,
             at=at,
             skips_unknown=skips_unknown,
             uid=os.getuid(),

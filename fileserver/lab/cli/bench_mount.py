@@ -23,15 +23,16 @@ from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
 )
 @click.option("--rounds", type=click.IntRange(1, 1000), default=3, show_default=True, help="Rounds; medians are shown.")
 @click.option("--only", type=click.Choice(list(CASES)), multiple=True, help="Measure only this case; can be repeated.")
+@click.option("--cached", is_flag=True, help="Mount with --cached.")
 @click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
-def mount(count: int, rounds: int, only: tuple[str, ...], page: Path | None) -> None:
+def mount(count: int, rounds: int, only: tuple[str, ...], cached: bool, page: Path | None) -> None:
     """Measure a mount with one server, beside the mount of SeaweedFS if its program weed is installed.
 
     The CPU time is that of the mount and its server together. SeaweedFS runs with its defaults, so it doesn't flush.
     """
     check_writable(page)
     try:
-        table = measure_mounts(list(dict.fromkeys(only or CASES)), count, rounds, tell)
+        table = measure_mounts(list(dict.fromkeys(only or CASES)), count, rounds, tell, is_cached=cached)
     except (OSError, sqlite3.Error) as error:
         fail(str(error), 1)
     note = "CPU time is that of the mount and its server. Quintet flushes every change before it replies"
@@ -40,4 +41,5 @@ def mount(count: int, rounds: int, only: tuple[str, ...], page: Path | None) -> 
     click.echo(note)
     if page is not None:
         command = f"bin/bench mount --count {count} --rounds {rounds}" + "".join(f" --only {each}" for each in only)
-        write_measured(page, command, {"mount": f"{table.markdown()}\n\n{note}"})
+        command, section = (f"{command} --cached", "cached mount") if cached else (command, "mount")
+        write_measured(page, command, {section: f"{table.markdown()}\n\n{note}"})

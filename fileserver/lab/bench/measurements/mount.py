@@ -131,7 +131,9 @@ CASES: Final[dict[str, tuple[str, Callable[[Path, int], AbstractContextManager[W
 }
 
 
-def measure_mounts(cases: Sequence[str], count: int, rounds: int, tell: Callable[[str], None]) -> TextTable:
+def measure_mounts(
+    cases: Sequence[str], count: int, rounds: int, tell: Callable[[str], None], *, is_cached: bool = False
+) -> TextTable:
     """Return the medians of some rounds, in which the mounts take turns. SeaweedFS is left out if it isn't installed.
 
     Raises:
@@ -142,7 +144,7 @@ def measure_mounts(cases: Sequence[str], count: int, rounds: int, tell: Callable
     rows = []
     with ExitStack() as stack:
         directory = stack.enter_context(temporary_directory())
-        mounts = [_start_ours(stack, directory)]
+        mounts = [_start_ours(stack, directory, ["--cached"] if is_cached else [])]
         if shutil.which(WEED):
             mounts.append(_start_seaweedfs(stack, directory))
             header += ("SeaweedFS per second", "SeaweedFS CPU us each", "speed ratio")
@@ -166,11 +168,11 @@ def _measure(mount: _Mount, case: str, count: int, number: int) -> _Round:
         return _Round(operations / (time.perf_counter() - started_at), (cpu_us(mount.pids) - cpu_before) / operations)
 
 
-def _start_ours(stack: ExitStack, directory: Path) -> _Mount:
+def _start_ours(stack: ExitStack, directory: Path, options: Sequence[str]) -> _Mount:
     cluster = stack.enter_context(local_servers(1, directory / "cluster"))
     path = directory / "ours"
     fs = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", str(cluster.addresses[0])]
-    return _Mount(path, [cluster.process(1).pid, start_mount(stack, [*fs, "mount", str(path)], path).pid])
+    return _Mount(path, [cluster.process(1).pid, start_mount(stack, [*fs, "mount", *options, str(path)], path).pid])
 
 
 def _start_seaweedfs(stack: ExitStack, directory: Path) -> _Mount:
