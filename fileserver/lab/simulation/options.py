@@ -94,6 +94,8 @@ class Load:
     """The number of clients that change tags and the settings of buckets, and read public files as strangers."""
     mounts: int = 0
     """The number of machines that mount a folder, and are paused and killed."""
+    cached_mounts: int = 0
+    """How many of them use ``--cached``."""
     mount_weights: tuple[int, ...] = MOUNT_WEIGHTS[0]
     """How often their processes change the tree, share a directory, edit, log, lock, and follow a file."""
 

@@ -10,6 +10,7 @@ from unittest.mock import patch
 from fileserver.lab.simulation.checks.requests import MOUNTED
 from fileserver.model.commands import CheckPrefix
 from fileserver.mount import contents, lease
+from fileserver.mount.answers import Answers
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.edits import Edits
 from fileserver.mount.lease import LeaseHolder
@@ -68,6 +69,23 @@ class LockKeepsTheCaches(BuggyServer):
             pass
 
         return patch.object(Coherence, "catch_up", at_once)
+
+
+class MissingNameStaysMissing(BuggyServer):
+    """A mount with ``--cached`` doesn't see a new file if it has looked for that file before."""
+
+    known_from = "mountpoint-s3#831"
+    conditions = f"{_MOUNTS} cached-mounts=3 mount-weights=1,0,1,0,0,0"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Forget answers only when files are removed, or changed by this mount."""
+        forget = Answers.forget
+
+        def only_removals(answers: Answers, name: bytes, *, exists: bool = False) -> None:
+            if not exists:
+                forget(answers, name)
+
+        return patch.object(Answers, "forget", only_removals)
 
 
 class ChangesAreNotFenced(BuggyServer):

@@ -10,7 +10,7 @@ without the product's identities. Content consists of unique *cells*. Each trans
 
 A call that succeeds needs a transaction of its own, and one that fails with a certain error has none. What a call finds
 was true while it ran. As on Linux, each directory of a path may be looked up at another moment. Nothing is promised
-across the loss of a majority.
+across the loss of a majority. With ``--cached``, listings, opens for reading and missing names may lag a little.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterator, Mapping, Sequence
+from copy import deepcopy
 from functools import reduce
 from itertools import count, product, zip_longest
 from stat import S_IFDIR, S_IFREG
@@ -217,9 +218,9 @@ class MountChecker:
                 if call.verb == "rename" and fits:
                     yield rest | {names[1]: number}
 
-    def _observe(self, call: Call) -> None:
-        """Note what a call could find in the present state."""
-        tree = self._states[-1].tree
+    def _observe(self, call: Call, state: int = -1) -> None:
+        """Note what a call could find in a state."""
+        tree = self._states[state].tree
         for path, reached in zip(call.paths, call.reached, strict=False):
             leaves = path.split(b"/") if path else []
             is_optional = call.verb == "make" or call.flags & os.O_CREAT or reached is not call.reached[0]
@@ -277,6 +278,15 @@ class MountChecker:
         if flags & os.O_TRUNC:
             self._truncations.append(call)
         return call
+
+    def lags(self, call: Call, since: int) -> None:
+        """Let a call that has just begun use a cache, which may be as old as a state."""
+        only_reads = call.verb in ("open", "list") and call.flags == os.O_RDONLY
+        lagging = call if only_reads else attrs.evolve(call, reached=deepcopy(call.reached), errors=set())
+        for state in range(since, call.since + 1):
+            self._observe(lagging, state)
+        lagging.since = since
+        call.errors |= lagging.errors & {errno.ENOENT}
 
     def _waits_for_removal(self, call: Call) -> bool:
         """Return whether the same mount has removed a directory on a call's path, and hasn't got the reply yet.
@@ -410,8 +420,15 @@ class MountChecker:
                 self._demand(is_lost or not holds, "two processes hold a lock", other, holder)
                 other.is_superseded |= other.mount != holder.mount and other.granted < holder.asked
         holder.granted, self._holders[holder] = next(self._numbers), True
+        return max((it.until or 0 for it in self._writes_before(holder)), default=0)
+
+    def handed_over(self, holder: Holder) -> int:
+        """Return the state that other mounts have left to the holder of a lock. No cache may be older."""
+        return max((it.until or 0 for it in self._writes_before(holder) if it.mount != holder.mount), default=0)
+
+    def _writes_before(self, holder: Holder) -> list[Write]:
         earlier = [it for it in self._writes.values() if it.holder and it.holder.excludes(holder)]
-        return max((it.until or 0 for it in earlier if it.number < holder.asked), default=0)
+        return [it for it in earlier if it.number < holder.asked]
 
     def _may_have_lost(self, holder: Holder) -> bool:
         consistency = self._consistency

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -41,6 +42,8 @@ CELLS: Final = 6
 """Writes go to this many positions, and locks cover as many bytes."""
 PROMPT_SECONDS: Final = 0.3
 """How soon an open file follows a change, if nothing is faulty."""
+TRUST_SECONDS: Final = 5
+"""How long a mount with ``--cached`` may lag behind, whatever is faulty."""
 PAUSE_US_MAX: Final = 14_000_000
 WATCH_LAGS_US: Final = (0, 50_000, 700_000)
 LIFE_SECONDS_MAX: Final = 40
@@ -66,11 +69,22 @@ class Mount:
     """One run of ``bin/fs mount``, and its kernel."""
 
     def __init__(
-        self, environment: Environment, servers: Mapping[int, SimulatedServer], name: str, *, has_faults: bool
+        self,
+        environment: Environment,
+        servers: Mapping[int, SimulatedServer],
+        name: str,
+        *,
+        has_faults: bool,
+        is_cached: bool = False,
     ) -> None:
         """Prepare a mount with a unique name."""
         self.environment: Final = environment
         self.name: Final = name
+        self.is_cached: Final = is_cached
+        self.oldest_state = 0
+        """No cache may show an earlier state of the checker."""
+        self._states: Final[deque[tuple[int, int]]] = deque()
+        """The times of recent calls, each with the state then."""
         self.driver: Final = SimulatedDriver(environment, servers, f"{name} {environment.seed}")
         self.driver.stalls /= 10  # It wakes up far more often than other programs.
         self.driver.mishaps /= 3
@@ -87,7 +101,14 @@ class Mount:
         self._session: Final = _Session(self.driver, self.driver.addresses, timeout_seconds, name.encode())
         self._session.kernel, self._session.clock = self.kernel, self.driver
         mounted = Options(MOUNTED, date_ns=lambda: environment.loop.now_us * 1000, report=partial(self.tell, "mount"))
-        self.kernel.file_system = FileSystem(self._session, self.kernel, mounted)
+        self.kernel.file_system = FileSystem(self._session, self.kernel, mounted._replace(is_cached=is_cached))
+
+    def age_caches(self, state: int) -> None:
+        """Note the present state, and advance `oldest_state` to what the watch must have brought by now."""
+        now_us = self.environment.loop.now_us
+        self._states.append((now_us, state))
+        while self._states[0][0] < now_us - (PROMPT_SECONDS if self.is_calm else TRUST_SECONDS) * 1e6:
+            self.oldest_state = max(self.oldest_state, self._states.popleft()[1])
 
     def tell(self, kind: str, what: str) -> None:
         """Note an event."""
@@ -148,6 +169,9 @@ class CheckedProcess:
     def _begin(self, verb: Verb, *paths: bytes, flags: int = 0, kind: int = S_IFREG) -> tuple[Call, Process]:
         call = self._checker.begins(self.mount.name, self._holder, verb, paths, flags)
         self._checker.kinds[call.number] = kind
+        if self.mount.is_cached:
+            self.mount.age_caches(call.since)
+            self._checker.lags(call, self.mount.oldest_state)
         self._tell(f"{verb} {b' '.join(paths).decode()}, flags {flags:#o}, number {call.number}")
         return call, Process(self._pid, call.number, 0)
 
@@ -256,6 +280,7 @@ class CheckedProcess:
         refusal = errno.EINTR if wait_seconds else errno.EAGAIN
         await self._result(self._kernel.lock(descriptor.file, lock, wait_seconds), expected=refusal)
         since, self._holder = self._checker.holds(holder), holder
+        self.mount.oldest_state = max(self.mount.oldest_state, self._checker.handed_over(holder))
         try:
             yield since
         finally:
@@ -287,8 +312,20 @@ class _RandomProcess(CheckedProcess):
         )
         if self._rng.random() < 0.5:
             self._paths = self._checker.paths()
+        await self._use_caches()
         with suppress(OSError):
             await self._rng.choices(activities, self.mount.environment.load.mount_weights)[0]()
+
+    async def _use_caches(self) -> None:
+        """Read and list, as the programs on a mount with ``--cached`` mostly do."""
+        if self.mount.is_cached:
+            rng = self._rng
+            with suppress(OSError):
+                await self.list_directory(rng.choice((b"", self._old_path(S_IFDIR))))
+            with suppress(OSError):
+                path = rng.choice((DATA, LOG, self._old_path(S_IFREG), self._new_path(S_IFREG)))
+                async with self.open(path, os.O_RDONLY) as file:
+                    await self.read(file)
 
     async def _think(self) -> None:
         await self.mount.driver.sleep(1.5e6 ** self._rng.random() / 1e6)
@@ -366,6 +403,7 @@ class _RandomProcess(CheckedProcess):
                     lock = lock._replace(is_flock=False, start=start, last=rng.randrange(start, 2 * CELLS))
                 async with self.lock(other if lock.is_flock else data, lock, rng.choice((0, 2, 15))) as since:
                     data.since = max(data.since, since)
+                    await self._use_caches()
                     await self.read(data)
                     await self._use(data, may_write=lock.is_exclusive)
                     if lock.is_exclusive and rng.random() < 0.06:  # This write is still unsaved when the lease ends.
@@ -398,6 +436,7 @@ class MountingProgram(Program):
         self._servers: Final = servers
         self._mount: Mount | None = None
         self._mounts = 0
+        self._is_cached: Final = number % environment.load.mounts < environment.load.cached_mounts
         self._has_faults = True
 
     def hurry(self) -> None:
@@ -416,7 +455,11 @@ class MountingProgram(Program):
         rng, driver, self._mounts = self._rng, self._driver, self._mounts + 1
         has_faults = self._has_faults and rng.random() < 0.7
         self._mount = mount = Mount(
-            self._environment, self._servers, f"{self.name}.{self._mounts}", has_faults=has_faults
+            self._environment,
+            self._servers,
+            f"{self.name}.{self._mounts}",
+            has_faults=has_faults,
+            is_cached=self._is_cached,
         )
         ended = driver.event()
         mount.driver.spawn(partial(self._run, mount, ended), mount.name)

@@ -252,6 +252,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("keepers", _Part.LOAD, "keepers", _Whole(0, 1_000)),
         Setting("publishers", _Part.LOAD, "publishers", _Whole(0, 1_000)),
         Setting("mounts", _Part.LOAD, "mounts", _Whole(0, 1_000)),
+        Setting("cached-mounts", _Part.LOAD, "cached_mounts", _Whole(0, 1_000)),
         Setting("mount-weights", _Part.LOAD, "mount_weights", _Weights(len(MOUNT_WEIGHTS[0]))),
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
     )
@@ -283,7 +284,7 @@ def draw(seed: int) -> Scenario:
     rng = Random(f"mounts {seed}")
     load = attrs.evolve(load, mount_weights=rng.choice(MOUNT_WEIGHTS))
     if rng.random() < MOUNTS and not load.initial_files and not options.old_servers:
-        load = attrs.evolve(load, mounts=3)
+        load = attrs.evolve(load, mounts=3, cached_mounts=rng.choice((0, 2)))
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:

@@ -224,11 +224,14 @@ class Situations:
             await self.me.runs((self.me, look), (self.remote, partial(self.remote.rename, b"a", b"b")))
 
 
-def play(name: str, cluster: Cluster, situations: Callable[[Mount, Mount], object] = Situations) -> None:
+def play(
+    name: str, cluster: Cluster, situations: Callable[[Mount, Mount], object] = Situations, *, is_cached: bool = False
+) -> None:
     simulation = cluster.simulation
     cluster.wait_for_leader()
     cluster.change(1)
-    here, there = mounts = [Mount(simulation.environment, simulation.servers, it, has_faults=False) for it in "AB"]
+    mounted = partial(Mount, simulation.environment, simulation.servers, has_faults=False)
+    here, there = mounts = [mounted("A", is_cached=is_cached), mounted("B")]
 
     def run(mount: Mount, work: Callable[[], Awaitable[None]]) -> None:
         task = mount.driver.spawn(work, "process")
