@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import Final
 
 import click
@@ -17,12 +18,15 @@ _MINUTES_DEFAULT: Final = 5
 
 
 def run(seed: int, states_count: int | None, minutes: float | None) -> int:
-    """Search until either limit is reached, and return the exit status."""
+    """Search until either limit is reached or the user interrupts, and return the exit status."""
     search, findings_count, started = Search(seed), 0, time.process_time()
     end = started + 60 * (minutes or _MINUTES_DEFAULT)
-    for finding in search.run(lambda: search.states_count == states_count or time.process_time() > end):
-        findings_count += 1
-        click.echo(finding)
+    with suppress(KeyboardInterrupt):
+        for finding in search.run(lambda: search.states_count == states_count or time.process_time() > end):
+            findings_count += 1
+            click.echo(finding)
+    if longest := search.longest_turn():
+        click.echo(f"longest turn: {longest[0]:.0f} ms of processor time\n    bin/fuzz costs --recipe '{longest[1]}'")
     for line in search.unfinished:
         click.echo(f"unfinished: {line}")
     click.echo(

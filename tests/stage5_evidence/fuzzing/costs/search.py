@@ -73,6 +73,10 @@ def _setup_of(state: Steps) -> Steps:
     return tuple(step for step in state if not step.startswith("N"))
 
 
+def _kind_of(probe: str) -> Hashable:
+    return probe if probe in JOBS else rule_of(probe).kind
+
+
 class Search:
     """One run. The same arguments give the same findings in the same order, unless an experiment runs out of time."""
 
@@ -90,6 +94,18 @@ class Search:
         self._best: list[Steps] = []
         self._largest: dict[str, tuple[int, int, Steps]] = {}
         """For each part of a shape: its highest value, and that state with the size of its snapshot."""
+        self._longest: dict[Hashable, tuple[int, Recipe]] = {}
+        """For each kind of request or job: the lines of its longest turn, and the recipe."""
+
+    def longest_turn(self) -> tuple[float, Recipe] | None:
+        """Time the turn with the most lines of each request and job, and return the longest, in milliseconds."""
+        timed = []
+        for _, recipe in self._longest.values():
+            try:
+                timed.append((checks.longest_turn_ms(recipe), recipe))
+            except TooCostly as error:
+                self.unfinished.append(f"{error} while timing {recipe}")
+        return max(timed, default=None)
 
     def run(self, is_over: Callable[[], bool]) -> Iterator[Finding]:
         """Yield findings, one for each kind and cause."""
@@ -187,9 +203,8 @@ class Search:
                 if EACH_FILE in probe.split()[1:2]:
                     continue
                 sample = self._sample(setup, [probe])[probe]
-                kind = probe if probe in JOBS else rule_of(probe).kind
                 path = (
-                    kind,
+                    _kind_of(probe),
                     "{now}" in probe,
                     sample.unsent_bytes > _SUSPECT_BYTES,
                     frozenset(sample.work.meter.by_function),
@@ -209,14 +224,15 @@ class Search:
             yield cause, _enlarge_snapshot, recipe
         for probe, (work, unsent_bytes) in self._sample(state, usual).items():
             recipe, bare = Recipe(SMALL, (*state, probe)), usual[probe].work
-            kind = probe if probe in JOBS else rule_of(probe).kind
+            kind = _kind_of(probe)
+            self._note_turn(recipe, work)
             if work.meter.lines - bare.meter.lines > max(bare.meter.lines / 2, 10 * SMALL):
                 cause = kind, work.meter.hottest(bare.meter)
                 ratio = work.meter.lines / (work.charged + 100)
                 if ("stall", kind) not in self._reported and self._is_record(cause, ratio):
-                    yield kind, _enlarge_work, recipe
+                    yield kind, self._enlarge_work, recipe
             elif work.charged > 2 * bare.charged and self._is_record(("charge", kind, shape.pieces > 1), 1):
-                yield kind, _enlarge_charge, recipe
+                yield kind, self._enlarge_charge, recipe
             if probe in JOBS or work.traffic_bytes > checks.UNSENT_BYTES_MAX:  # Large content only passes through.
                 continue
             if unsent_bytes < _SUSPECT_BYTES or ("memory", kind) in self._reported:
@@ -231,6 +247,40 @@ class Search:
         self._records[cause] = score
         return True
 
+    def _enlarge_work(self, small: Recipe) -> Iterator[Finding]:
+        recipe = small._replace(size=LARGE)
+        work = self._work_of(recipe)
+        growth, stalls = checks.check_growth(recipe, work), checks.check_turns(recipe, work)
+        yield from growth + stalls
+        turn = work.meter.longest_turn
+        if stalls:
+            return
+        factor = _MARGIN * checks.TURN_LINES_MAX / turn
+        attempts = [*_repetitions(recipe, int(factor) + 1)][:1] if growth else []
+        # A turn that hasn't grown with the last doubling is already divided into slices.
+        if (
+            LARGE * factor <= SIZE_MAX
+            and turn > 1.7 * self._work_of(small._replace(size=LARGE // 2)).meter.longest_turn
+        ):
+            attempts.append(small._replace(size=int(LARGE * factor)))
+        for attempt in attempts:
+            if stalls := checks.check_turns(attempt, self._work_of(attempt)):
+                yield from stalls
+                return
+
+    def _enlarge_charge(self, small: Recipe) -> list[Finding]:
+        recipe = small._replace(size=LARGE)
+        return checks.check_growth(recipe, self._work_of(recipe))
+
+    def _work_of(self, recipe: Recipe) -> Work:
+        work = checks.work_of(recipe)
+        self._note_turn(recipe, work)
+        return work
+
+    def _note_turn(self, recipe: Recipe, work: Work) -> None:
+        kind = _kind_of(recipe.steps[-1].lstrip("0123456789*! "))
+        self._longest[kind] = max(self._longest.get(kind, ()), (work.meter.longest_turn, recipe))
+
 
 def _repetitions(recipe: Recipe, count: int) -> Iterator[Recipe]:
     """Yield recipes that send the last request many times at once, for one file and for many."""
@@ -238,30 +288,6 @@ def _repetitions(recipe: Recipe, count: int) -> Iterator[Recipe]:
     if probe not in JOBS and count <= TRANSACTION_COMMANDS_MAX:
         for each in dict.fromkeys((probe, probe.replace(FIRST_FILE, EACH_FILE, 1))):
             yield recipe.ending_in(f"{count}{'!' if is_command(probe) else '*'} {each}")
-
-
-def _enlarge_work(small: Recipe) -> Iterator[Finding]:
-    recipe = small._replace(size=LARGE)
-    work = checks.work_of(recipe)
-    growth, stalls = checks.check_growth(recipe, work), checks.check_turns(recipe, work)
-    yield from growth + stalls
-    turn = work.meter.longest_turn
-    if stalls:
-        return
-    factor = _MARGIN * checks.TURN_LINES_MAX / turn
-    attempts = [*_repetitions(recipe, int(factor) + 1)][:1] if growth else []
-    # A turn that hasn't grown with the last doubling is already divided into slices.
-    if LARGE * factor <= SIZE_MAX and turn > 1.7 * checks.work_of(small._replace(size=LARGE // 2)).meter.longest_turn:
-        attempts.append(small._replace(size=int(LARGE * factor)))
-    for attempt in attempts:
-        if stalls := checks.check_turns(attempt, checks.work_of(attempt)):
-            yield from stalls
-            return
-
-
-def _enlarge_charge(small: Recipe) -> list[Finding]:
-    recipe = small._replace(size=LARGE)
-    return checks.check_growth(recipe, checks.work_of(recipe))
 
 
 def _enlarge_memory(small: Recipe) -> list[Finding]:
