@@ -7,10 +7,11 @@ import pytest
 
 from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.cluster.server import WatchedMachine
+from fileserver.lab.simulation.options import FaultKind
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.simulation import Simulation
-from fileserver.model.commands import Result
+from fileserver.model.commands import Result, Seal
 from fileserver.store.formats.batches import Payload
 from tests.support.effort import first
 
@@ -68,6 +69,32 @@ def test_large_content_is_read_from_disk_and_repaired_in_a_repeatable_way() -> N
     assert simulation.environment.events["loaded"]
     assert sum(server.blobs.writer.repair_count for server in simulation.servers.values())
     assert run(trial).digest == simulation.environment.digest
+
+
+MEDIUM_CONTENT = (
+    "servers=3 clients=3 think-us=500000 files=3 initial-files=0 big=0 medium=0.5 content-memory-bytes=0 "
+    "snapshot-log-bytes=20000 old-servers=0 fault-pause-us=500000 keepers=1 edits=0.2 mounts=0 "
+    "users=0 lockers=0 memcached=0 programs=0 followers=0 watchers=0 uploaders=0 greedy=0"
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", FaultKind)
+def test_medium_content_is_sealed_under_every_fault(monkeypatch: pytest.MonkeyPatch, fault: FaultKind) -> None:
+    """A few random runs may leave out some faults."""
+    seals, apply = [], WatchedMachine.apply
+
+    def noting(machine: WatchedMachine, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
+        proposals = batch_in(payload.getvalue()[payload.tell() :])[0]
+        seals.extend(each for proposal in proposals for each in proposal.commands if isinstance(each, Seal))
+        return apply(machine, clock_us, session, payload)
+
+    monkeypatch.setattr(WatchedMachine, "apply", noting)
+    values = {**settings.parse(MEDIUM_CONTENT), "faults": (fault,)}
+    outcome = run(Trial(seed=4, duration_us=10 * SECOND_US, values=values))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+    assert seals
+    assert sum(outcome.faults.values())
 
 
 LOCKERS = (
