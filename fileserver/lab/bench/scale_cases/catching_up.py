@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Iterator
 from typing import Any, Final
 
-from fileserver.client import Client
 from fileserver.lab.bench.local import await_settled, local_servers, process_figure
 from fileserver.lab.bench.scale_cases import Row, Run
-from fileserver.local_cluster.launcher import LocalCluster
+from fileserver.local_cluster.launcher import LocalCluster, NotReady
 
-FILES: Final = 4000
-FILE_BYTES: Final = 100_000
+FILES: Final = 100_000
+FILE_BYTES: Final = 4000
+"""Larger files would be sealed, and leave memory."""
 RATIO_MAX: Final = 1.25
 _PATIENCE_SECONDS: Final = 300.0
+_PIPELINED: Final = 100
 
 
 def measure(run: Run) -> Iterator[Row]:
@@ -49,6 +51,16 @@ def measure(run: Run) -> Iterator[Row]:
 
 
 def _write(cluster: LocalCluster, files: int) -> None:
-    with Client(str(cluster.leader_address())) as client:
-        for number in range(files):
-            client.write(f"files/{number}", os.urandom(FILE_BYTES))
+    address = cluster.leader_address()
+    with (
+        socket.create_connection((address.host, address.port), _PATIENCE_SECONDS) as link,
+        link.makefile("rwb") as stream,
+    ):
+        for first in range(0, files, _PIPELINED):
+            numbers = range(first, min(first + _PIPELINED, files))
+            for number in numbers:
+                stream.write(b"write files/%d %d\r\n%b\r\n" % (number, FILE_BYTES, os.urandom(FILE_BYTES)))
+            stream.flush()
+            for number in numbers:
+                if not (reply := stream.readline()).startswith(b"OK "):
+                    raise NotReady(f"a write failed after {number:,} files: {reply!r}")
