@@ -71,14 +71,13 @@ from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.freeing import free_in_steps
-from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.history import TRIMMED_AT_ONCE, History
 from fileserver.store.tables.imports import last_skipped_version
 from fileserver.store.tables.kept.version_table import Change
 from fileserver.store.tables.multipart_table import unused_growth_of
 
 EXPIRED_AT_ONCE: Final = 250
 """Files that expire in one step, which takes about 2 ms."""
-_TRIMMED_AT_ONCE: Final = 500
 _SEARCHED_AT_ONCE: Final = 5000
 _LARGE_TABLES: Final = ("table", "kept", "history", "multipart", "clients")
 
@@ -152,7 +151,7 @@ class Store(State):
             self.date_us, self.dated_clock_us = batch.date_us, self.clock_us
         self.first_date_us = self.first_date_us or batch.date_us
         results = yield from execute_batch(self, session, batch, may_postpone=may_postpone)
-        while not self.history.trim(self.clock_us, slots_max=_TRIMMED_AT_ONCE):
+        while not self.history.trim(self.clock_us, slots_max=TRIMMED_AT_ONCE):
             yield
         if self.purges.pending:
             self.purges.step(self.history)
@@ -187,7 +186,7 @@ class Store(State):
 
         Call this until it returns True, and then `advance`, before any other change. A million files can expire at the
         same time. That takes seconds, in which the server has to send heartbeats as well. So does sealing all large
-        files after an upgrade, and dropping purged versions from a long history.
+        files after an upgrade, and dropping purged versions or a large deletion from a long history.
         """
         if self.purges.pending:
             self.purges.step(self.history)
@@ -200,7 +199,10 @@ class Store(State):
             self._summary_before_expiry = self._summary()
             self.change_upload((abandoned, self._extended(abandoned, clock_us)))  # It may have 10,000 parts.
             return False
-        if not self.table.may_expire or self.table.count_due(clock_us) <= EXPIRED_AT_ONCE:
+        if not (self.table.may_expire and (due := self.table.count_due(clock_us))):
+            # Expiries have to come first, since they change what the history drops.
+            return self.history.next_trim_us() is None or self.history.trim(clock_us, slots_max=TRIMMED_AT_ONCE)
+        if due <= EXPIRED_AT_ONCE:
             return True
         self._summary_before_expiry = self._summary()
         self._expire(EXPIRED_AT_ONCE)

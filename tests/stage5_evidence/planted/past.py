@@ -74,7 +74,7 @@ class LargeContentForgottenEarly(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Keep none."""
         trim_large = LineageTable.trim_large
-        return patch.object(LineageTable, "trim_large", lambda table, _limit, version: trim_large(table, 0, version))
+        return patch.object(LineageTable, "trim_large", lambda table, _limit, *rest: trim_large(table, 0, *rest))
 
 
 class ReplacedDetailsLost(BuggyServer):

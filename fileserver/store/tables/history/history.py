@@ -62,6 +62,7 @@ EDITED_SHARE: Final = 8
 """The budget for what patches have replaced is this part of the limit."""
 SLOTS_DROPPED: Final = 256
 """Old slots are dropped together, because that moves all others."""
+TRIMMED_AT_ONCE: Final = 500
 _NAMES_PER_SLOT: Final = 10
 """Looking at a slot takes as long as comparing this many names."""
 _NAMES_PER_STEP: Final = 1000
@@ -287,14 +288,14 @@ class History:
         """Drop what exceeds the limits at this time. Call this after every batch.
 
         Large content that was replaced or removed up to ``last_version`` goes in any case. Return False if more than
-        ``slots_max`` slots have to go, so that another call is needed.
+        ``slots_max`` slots or lineages have to go, so that another call is needed.
         """
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return True
         lineages = self.lineages
-        if lineages.large_bytes:
-            lineages.trim_large(self.limit_bytes, last_version)
+        if lineages.large_bytes and not lineages.trim_large(self.limit_bytes, last_version, slots_max):
+            return False
         if lineages.edited_bytes:
             lineages.trim_edited(self.limit_bytes // EDITED_SHARE)
         while self._slots_bytes + lineages.small_bytes > self.limit_bytes or (

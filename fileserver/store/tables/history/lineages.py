@@ -24,6 +24,8 @@ from fileserver.model.files import Name
 
 PIECE_BYTES_MIN: Final = 64
 """What a piece costs at least, so that tiny ones can't fill the memory and the snapshots."""
+EDITED_MAX: Final = 20_000
+"""How many edited lineages are held. One change can drop them all, which takes about 2 microseconds each."""
 
 
 class Lineage(NamedTuple):
@@ -114,14 +116,21 @@ class LineageTable:
         elif lineage is not None:
             self.remove(number)
 
-    def trim_large(self, limit_bytes: int, last_version: int) -> None:
-        """Drop the large content that has ended first, down to a limit and at least up to a version."""
+    def trim_large(self, limit_bytes: int, last_version: int, count_max: int = -1) -> bool:
+        """Drop the large content that has ended first, down to a limit and at least up to a version.
+
+        Return False if more than ``count_max`` lineages have to go, so that another call is needed.
+        """
         while self.large_bytes and (self.large_bytes > limit_bytes or self._ended_large[0][0] <= last_version):
+            if not count_max:
+                return False
+            count_max -= 1
             self.remove(self._ended_large[0][1])
+        return True
 
     def trim_edited(self, limit_bytes: int) -> None:
-        """Drop the edited lineages that have ended first, down to a limit."""
-        while self.edited_bytes > limit_bytes:
+        """Drop the edited lineages that have ended first, down to a limit and to `EDITED_MAX`."""
+        while self.edited_bytes > limit_bytes or len(self._edited) > EDITED_MAX:
             self.remove(self._edited[0][1])
 
     def copy(self) -> LineageTable:
