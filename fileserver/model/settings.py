@@ -7,7 +7,8 @@ Each line is ``user <name> <setting>``, where the setting is one that :class:`~f
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from itertools import chain
 from typing import Final
 
 import attrs
@@ -70,6 +71,10 @@ class ClusterSettings:
 
     def encode(self) -> bytes:
         """Return a line for each setting."""
+        return b"".join(self.lines())
+
+    def lines(self) -> Iterator[bytes]:
+        """Return these lines. The rules take long, so they are encoded on demand."""
         lines = [
             b"user %b %b\n" % (name, line or _NO_SETTING)
             for name, text in self.users.items()
@@ -77,8 +82,7 @@ class ClusterSettings:
         ]
         lines += [b"key %b %b\n" % each for each in self.keys.items()]
         lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
-        lines += [*self.rule_set.lines(), b"rows %d\n" % self.rows if self.rows else b""]
-        return b"".join(lines)
+        return chain(lines, self.rule_set.lines(), [b"rows %d\n" % self.rows] if self.rows else ())
 
 
 def why_not_storable(text: bytes) -> str | None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.commands import Write
+from fileserver.model.commands import SetLifecycle, Write
 from fileserver.server.service.streams import PAGE_ITEMS
 from tests.stage6_speed.counting import lines_run
 from tests.support.fake_backend import Client, Server
@@ -40,3 +40,13 @@ def test_a_long_reply_costs_little_next_to_the_requests_of_others(request_: byte
         rounds.append(lines_run(write_others))
         assert all(client.takes() for client in others)
     assert PAGE_ITEMS < max(turns) < 0.4 * min(rounds)
+
+
+def test_a_dump_encodes_many_rules_in_several_turns() -> None:
+    server = Server()
+    server.backend.apply(*(SetLifecycle(b"b%d/" % number, b'{"id":"r","days":1}\n' * 1000) for number in range(3)))
+    client = Client(server)
+    client.sends(b"salvage-all\r\n")
+    turns = [lines_run(server.backend.complete_reads), *(lines_run(server.service.turn) for _ in range(20))]
+    assert client.takes().count(b"lifecycle b") == 3000
+    assert max(turns) < sum(turns) / 2

@@ -241,8 +241,9 @@ class Streams:
         view, kept = store.view(prefixes), DumpView(index, clock_us, with_origins=has_origins)
         self._dumps.append(view)
         try:
-            count = sum(map(store.count, prefixes)) + settings.rows
-            yield DumpHead(store.version, count, settings.encode() if query.with_settings else b"", has_origins)
+            version, count = store.version, sum(map(store.count, prefixes)) + settings.rows
+            text = (yield from _joined(caller, settings.lines())) if query.with_settings else b""
+            yield DumpHead(version, count, text, has_origins)
             known = None if query.known is None else KnownContent(query.known)
             limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
             while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:
@@ -306,3 +307,14 @@ class Streams:
         """End the dumps that take the most memory until the others take little enough. Call this regularly."""
         while sum(view.saved_bytes for view in self._dumps) > SAVED_BYTES_MAX:
             self._end_dump(max(self._dumps, key=lambda view: view.saved_bytes))
+
+
+def _joined(caller: Caller, lines: Iterator[bytes]) -> Generator[None, None, bytes]:
+    """Collect lines, and end the turn after each page of them."""
+    pages = []
+    while len(page := [*islice(lines, PAGE_ITEMS)]) == PAGE_ITEMS:
+        pages += page
+        caller.account.cost += ITEM_COST * PAGE_ITEMS
+        caller.resume()
+        yield None
+    return b"".join(pages + page)

@@ -6,6 +6,7 @@ from fileserver.model.commands import (
     BeginImport,
     Checkpoint,
     EndImport,
+    ForgetContent,
     ImportFile,
     RemoveUser,
     ReportDigest,
@@ -24,6 +25,7 @@ from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.checkpoint import CheckpointState
+from fileserver.store.tables.history.history import TRIMMED_AT_ONCE
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
 from fileserver.store.tables.kept.dump_view import DumpView
 
@@ -127,8 +129,17 @@ def end_import(command: EndImport, state: State) -> Work[int]:
     return 0
 
 
-def checkpoint(command: Checkpoint, state: State) -> None:
+def forget_content(command: ForgetContent, state: State) -> Work[int]:
+    """Drop replaced large content from the history."""
+    while not state.history.trim(state.clock_us, min(command.last_version, state.version), TRIMMED_AT_ONCE):
+        yield
+    return 0
+
+
+def checkpoint(command: Checkpoint, state: State) -> Work[int]:
     """Replace the checkpoint by a view of the present state."""
+    rules: list[bytes] = []
+    yield from state.meter.for_each(state.rule_set().lines(), rules.append)
     if state.checkpoint is not None:
         state.checkpoint.close()
     table = state.table
@@ -136,9 +147,10 @@ def checkpoint(command: Checkpoint, state: State) -> None:
     covers_details = state.cluster_version >= REAL_FILES_SINCE
     if covers_details:
         summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
-    text = summary.encode() + b"".join(state.rule_set().lines())
+    text = summary.encode() + b"".join(rules)
     views = table.view((b"",), b""), DumpView(state.kept.index, state.clock_us)
     state.checkpoint = CheckpointState(command.name, text, *views, covers_details)
+    return 0
 
 
 def report_digest(command: ReportDigest, checkpoint: CheckpointState | None) -> None:

@@ -131,7 +131,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.NoteBackup():
             admin_handlers.note_backup(changes)
         case commands.Checkpoint():
-            admin_handlers.checkpoint(command, changes.state_as(Role.OPERATOR))
+            return admin_handlers.checkpoint(command, changes.state_as(Role.OPERATOR))
         case commands.ReportDigest():
             admin_handlers.report_digest(command, changes.state_as(Role.ANYONE).checkpoint)
         case commands.Compact():
@@ -141,8 +141,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.Unseal():
             unseal(command, changes.state_as(Role.OPERATOR))
         case commands.ForgetContent():
-            state = changes.state_as(Role.ANYONE)
-            state.history.trim(state.clock_us, min(command.last_version, state.version))
+            return admin_handlers.forget_content(command, changes.state_as(Role.ANYONE))
         case commands.NoteErased():
             changes.state_as(Role.ANYONE).purges.note_erased(command.server_id, command.purges)
         case commands.ConfirmMemory():

@@ -9,10 +9,12 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.keeping.kept import RuleState
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history import lineages
+from fileserver.store.tables.history.history import GRACE_US, TRIMMED_AT_ONCE, History
 from tests.stage1_fileserver.store.store_commands import (
     MAX_FILE_BYTES,
     append,
+    copy,
     delete,
     delete_all,
     new_store,
@@ -131,3 +133,42 @@ def test_a_charge_does_not_depend_on_whether_python_reuses_an_object():
     store = new_store()
     run(store, write(b"a", bytes(100)), append(b"a", b""), propose(c.Touch(b"a", 9)))
     assert store.meter.total_bytes == 100
+
+
+def test_a_checkpoint_pauses_among_many_rules():
+    store = new_store()
+    run(store, propose(c.SetLifecycle(b"b/", b'{"id":"r","days":1}\n' * 500)))
+    results, pauses = sliced(store, propose(c.Checkpoint(b"name")))
+    assert (results, store.checkpoint.summary.count(b"lifecycle b/")) == ([0], 500)
+    assert pauses >= 5
+
+
+def test_the_history_holds_few_enough_patched_versions_to_drop_them_at_once(monkeypatch):
+    monkeypatch.setattr(lineages, "EDITED_MAX", 10)
+    store = new_store()
+    run(store, write(b"f", b"ab"), *[propose(c.Patch(b"f", 1, b"%d" % (n % 10), 99)) for n in range(30)])
+    assert [version for version in range(2, 31) if store.history.file(version)] == [*range(21, 31)]
+
+
+@pytest.mark.parametrize("cause", [propose(c.ForgetContent(10**9)), delete(b"huge")], ids=["forget", "delete"])
+def test_many_large_versions_leave_the_history_in_steps(cause):
+    store = new_store(History(1 << 20))
+    run(store, write(b"huge", b"x"), append(b"huge", bytes((1 << 20) - 1000)), write(b"large", bytes(1 << 18)))
+    run(store, propose(c.Truncate(b"large", 1, 99)), propose(c.ForgetContent(10**9)))
+    run(store, *[copy(b"large", b"a"), delete(b"a")] * (2 * TRIMMED_AT_ONCE + 100))
+    assert len(store.history.lineages.by_number) > 2 * TRIMMED_AT_ONCE
+    assert sliced(store, cause)[1] >= 2
+    assert len(store.history.lineages.by_number) < 100
+
+
+def test_the_history_drops_a_large_deletion_in_steps():
+    stores = new_store(History(400_000)), new_store(History(400_000))
+    for store in stores:
+        run(store, *[write(b"d/%d" % number, bytes(4000)) for number in range(300)])
+        run(store, *[append(b"log", b"x")] * (3 * TRIMMED_AT_ONCE), delete_all(b"d/"))
+    stepped, at_once = stores
+    steps = sum(1 for _ in iter(lambda: stepped.begin_to_advance(GRACE_US), True))
+    for store in stores:
+        store.advance(GRACE_US)
+    assert steps >= 3
+    assert [*stepped.snapshot()] == [*at_once.snapshot()]
