@@ -27,6 +27,7 @@ _NAMES_AT_ONCE: Final = 40
 _SEARCHED_NAMES_MAX: Final = 5000
 """Bounds the search for unknown files in a gap without names. The gap's prefix stands for the other files."""
 _STEPS_PER_NAME: Final = 100
+_STEPS_PER_GAP: Final = 20
 _AFTER_SLASH: Final = b"0"
 _version_in: Final = itemgetter(File._fields.index("version"))
 
@@ -60,6 +61,8 @@ class Past:
             if (own := self._state.kept.rules.gaps_of(name, is_prefix=is_prefix)) is None:
                 return None
             gaps += own
+        if is_prefix:  # Each rule within a prefix has a gap.
+            self._state.meter.charge(_STEPS_PER_GAP * len(gaps))
         return gaps
 
     def unknown(self, names: Iterable[Name], at: int, *, is_prefix: bool = True) -> Gone | None:

@@ -172,3 +172,10 @@ def test_the_history_drops_a_large_deletion_in_steps():
         store.advance(GRACE_US)
     assert steps >= 3
     assert [*stepped.snapshot()] == [*at_once.snapshot()]
+
+
+def test_reverting_a_folder_is_charged_for_the_rules_in_it():
+    store = new_store()
+    prefixes = [b"d/", *(b"d/%d/" % number for number in range(1000))]
+    run(store, *[propose(c.SetRule(prefix, int(RuleState.KEEPING), 0, 2)) for prefix in prefixes])
+    assert sliced(store, *[propose(c.RevertAll(b"d/", store.version))] * 10) == ([0] * 10, 9)
