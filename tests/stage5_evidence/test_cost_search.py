@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Final
+
 import pytest
 from click.testing import CliRunner
 
@@ -13,7 +16,7 @@ from fileserver.store.store import Store
 from tests.stage5_evidence.fuzzing.cli import main
 from tests.stage5_evidence.fuzzing.costs import checks, meter
 from tests.stage5_evidence.fuzzing.costs.recipes import Recipe
-from tests.stage5_evidence.fuzzing.costs.search import Search
+from tests.stage5_evidence.fuzzing.costs.search import Search, Steps
 from tests.stage5_evidence.fuzzing.costs.vocabulary import SETUPS
 
 
@@ -70,3 +73,24 @@ def test_an_experiment_ends_at_its_limit(monkeypatch: pytest.MonkeyPatch, limit:
     monkeypatch.setattr(meter, limit, -(1 << 30))
     with pytest.raises(meter.TooCostly, match=unit):
         checks.work_of(Recipe.parse("N=50000; N* write d/{n} <1>; list"))
+
+
+PROPORTIONAL: Final = {"versions", "all-versions", "instant", "past", "revert-all"}
+"""These go through the history, the files or the rules without an index, as docs/development/evidence.md explains."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("words", "setups", "states_count"),
+    [((b"write",), SETUPS, 9), ((b"append", b"upload-begin", b"keep", b"mark-deleted"), SETUPS[1:2], 5)],
+    ids=["each setup", "other tables"],
+)
+def test_a_short_search_finds_nothing_new(words: tuple[bytes, ...], setups: Sequence[Steps], states_count: int) -> None:
+    """Try the whole grammar in the states that these commands build."""
+    search = Search(1, (dict.fromkeys(words) | RULES).values(), setups)
+    for finding in search.run(lambda: search.states_count == states_count):
+        assert finding.kind == "growth", str(finding)
+        is_eviction = " in LineageTable." in finding.text  # One large change displaces many small ones, in slices.
+        assert is_eviction or finding.recipe.steps[-1].split()[0] in PROPORTIONAL, str(finding)
+    assert search.states_count == states_count
+    assert search.longest_turn()
