@@ -6,8 +6,10 @@ import resource
 import shutil
 import socket
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from io import BufferedRWPair
 from random import Random
 from typing import Final
@@ -54,13 +56,16 @@ def measure(run: Run) -> Iterator[Row]:
 
 def _fill(run: Run, cluster: LocalCluster, numbers: range) -> Iterator[Row]:
     stored, ratios = 0, []
+    refusals: list[bytes] = []
     for quarter in range(_QUARTERS):
         run.tell(f"writing quarter {quarter + 1}")
         part, before = numbers[quarter::_QUARTERS], {pid: written_bytes(pid) for pid in cluster.pids}
-        stored += _count(_write, cluster.addresses, part)
+        stored += _count(partial(_write, refusals), cluster.addresses, part)
         await_settled(cluster, _PATIENCE_SECONDS)
         ratios.append(max(written_bytes(pid) - before[pid] for pid in before) / (len(part) * PICTURE_BYTES))
     yield _all(f"files of 55 KB stored on {run.servers} servers capped at 1 GiB", stored, numbers)
+    for reply, count in Counter(refusals).most_common(3):
+        yield Row(f"refused with {reply.decode().strip()}", f"{count:,}", "0", is_met=False)
     value, is_met = ", ".join(f"{ratio:.2f}" for ratio in ratios), max(ratios) < WRITES_PER_BYTE_MAX
     yield Row("bytes written per byte, in each quarter", value, f"under {WRITES_PER_BYTE_MAX}", is_met)
     run.tell("reading")
@@ -107,10 +112,12 @@ def _picture(number: int) -> bytes:
     return _NOISE[start : start + PICTURE_BYTES]
 
 
-def _write(stream: BufferedRWPair, numbers: range) -> int:
+def _write(refusals: list[bytes], stream: BufferedRWPair, numbers: range) -> int:
     stream.write(b"".join(b"write pictures/%d %d\r\n%b\r\n" % (n, PICTURE_BYTES, _picture(n)) for n in numbers))
     stream.flush()
-    return sum(stream.readline().startswith(b"OK ") for _ in numbers)
+    errors = [reply for _ in numbers if not (reply := stream.readline()).startswith(b"OK ")]
+    refusals += errors
+    return len(numbers) - len(errors)
 
 
 def _read(stream: BufferedRWPair, numbers: range) -> int:
