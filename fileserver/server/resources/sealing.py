@@ -6,6 +6,9 @@ wasted on content that is overwritten a moment later. So the leader seals:
 * kept versions, which never change,
 * the oldest files, by as much as the store has grown, or as they take too much memory,
 * files that haven't changed for a while.
+
+Sealing gives way to a slow disk, unless clients write faster than it seals. Then it *hurries*: it takes larger steps,
+and its unsaved blobs slow the clients down before their content can fill the memory.
 """
 
 from __future__ import annotations
@@ -41,6 +44,8 @@ LOOKS_UNCHANGED: Final = 100
 """A file that stays unchanged for this many looks is worth sealing."""
 _VERSIONS_AT_ONCE: Final = 128
 _BYTES_AT_ONCE: Final = 4 << 20
+_HURRY_FACTOR: Final = 3
+"""So many steps still fit into the budget of one batch."""
 _RANGES_AT_ONCE: Final = 1000
 _TWINS_MAX: Final = 20_000
 _AUTHOR: Final = Author(b"sealing", BY_SERVER)
@@ -63,6 +68,9 @@ class SealingJob:
     """Sealing begins above this amount."""
     _loose_bytes_max: int
     """Beyond this, even content that keeps changing is sealed."""
+    _is_disk_behind: Callable[[], bool] = lambda: False
+    _least_bytes: int = attrs.field(default=0, init=False)
+    """The least loose content since this server may seal. It can be plenty after an upgrade, but fits into memory."""
     _twins: OrderedDict[tuple[int, int], _Version] = attrs.field(factory=OrderedDict, init=False)
     """The last sealed versions by size and checksum. Copies share their memory, so they have to share a blob too."""
 
@@ -72,7 +80,19 @@ class SealingJob:
 
     @property
     def _is_active(self) -> bool:
+        return self._may_seal and (self._must_hurry or not self._is_disk_behind())
+
+    @property
+    def _may_seal(self) -> bool:
         return self._may_propose() and self._store.can_seal
+
+    @property
+    def _must_hurry(self) -> bool:
+        return self._store.sealable_bytes - self._least_bytes > self._loose_bytes_max + _BYTES_AT_ONCE
+
+    @property
+    def _pace(self) -> int:
+        return _HURRY_FACTOR if self._must_hurry else 1
 
     @property
     def _is_due(self) -> bool:
@@ -90,11 +110,13 @@ class SealingJob:
         while True:
             grown_bytes += store.table.small_bytes - seen_bytes
             grown_bytes, seen_bytes = min(max(grown_bytes, 0), store.sealable_bytes), store.table.small_bytes
+            if store.sealable_bytes < self._least_bytes or not self._may_seal:
+                self._least_bytes = store.sealable_bytes
             due: list[_Version] = []
             if self._is_due:
-                due += islice(store.kept.sealable.sizes, _VERSIONS_AT_ONCE)
+                due += islice(store.kept.sealable.sizes, self._pace * _VERSIONS_AT_ONCE)
                 wanted_bytes = max(grown_bytes, store.table.sealable.size_bytes - self._loose_bytes_max)
-                for name, size in islice(store.table.sealable.sizes.items(), _VERSIONS_AT_ONCE):
+                for name, size in islice(store.table.sealable.sizes.items(), self._pace * _VERSIONS_AT_ONCE):
                     if 2 * wanted_bytes >= size:
                         due.append((name, ANY_VERSION))
                         wanted_bytes, grown_bytes = wanted_bytes - size, grown_bytes - size
@@ -129,11 +151,12 @@ class SealingJob:
         await self._sleep(0)
 
     def _next_seals(self, due: Iterable[_Version]) -> list[Seal]:
-        commands, size_bytes = [], 0
+        commands, size_bytes, bytes_max = [], 0, self._pace * _BYTES_AT_ONCE
         for name, version in due:
             if holder := holder_of(self._store, name, version):
                 commands.append(Seal(name, holder.version, *self._twin_of(name, holder)))
-                if (size_bytes := size_bytes + sealable_bytes(holder.content)) >= _BYTES_AT_ONCE:
+                size_bytes += sealable_bytes(holder.content)
+                if size_bytes >= bytes_max or len(commands) >= _HURRY_FACTOR * _VERSIONS_AT_ONCE:
                     break
         return commands
 
@@ -200,9 +223,11 @@ def sealing_job_for(store: Store, node: Node, blobs: BlobStore, runtime: Runtime
     """Return the job of a server in a cluster, whose content may take ``memory_bytes``."""
 
     def may_propose() -> bool:
-        return node.raft.is_leader and not (node.refuses_changes or blobs.writer.is_behind)
+        return node.raft.is_leader and not node.refuses_changes
 
     # Each snapshot rewrites what is loose, which should be little beside the log that the snapshot replaces.
     limits = min(node.options.snapshot_log_bytes // 4, memory_bytes // 16), memory_bytes // 8
     execute = partial(execute_batch, node, runtime)
-    return SealingJob(store, execute, blobs.load_and_check, runtime.sleep, may_propose, *limits)
+    return SealingJob(
+        store, execute, blobs.load_and_check, runtime.sleep, may_propose, *limits, lambda: blobs.writer.is_behind
+    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from io import BytesIO
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -19,7 +20,12 @@ from tests.stage1_fileserver.store.test_meter import one_slice, sliced
 
 
 @pytest.fixture
-async def store(nursery: trio.Nursery) -> Store:
+def disk() -> SimpleNamespace:
+    return SimpleNamespace(is_behind=False)
+
+
+@pytest.fixture
+async def store(nursery: trio.Nursery, disk: SimpleNamespace) -> Store:
     """A store in the previous cluster version, whose job tolerates 5 pictures, and 20 that keep changing."""
     store = new_store(cluster_version=3)
 
@@ -34,7 +40,7 @@ async def store(nursery: trio.Nursery) -> Store:
     async def sleep(duration_us: int) -> None:
         await trio.sleep(duration_us / 1e6)
 
-    job = SealingJob(store, execute, load, sleep, lambda: True, 5 * SIZE, 20 * SIZE)
+    job = SealingJob(store, execute, load, sleep, lambda: True, 5 * SIZE, 20 * SIZE, lambda: disk.is_behind)
     for task in job.tasks():
         nursery.start_soon(task)
     await trio.sleep(0.01)
@@ -77,6 +83,26 @@ async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: St
     for _ in range(3):
         await write_pictures(store, 40)
         assert store.sealable_bytes <= 20 * SIZE
+
+
+async def test_a_slow_disk_holds_up_the_sealing_of_old_files_but_not_of_a_flood(
+    store: Store, disk: SimpleNamespace, autojump_clock: object
+) -> None:
+    async def flood(prefix: bytes) -> None:
+        run(
+            store,
+            *(write(b"%b%d" % (prefix, number), picture(number) * 5) for number in range((12 << 20) // (5 * SIZE))),
+        )
+        await trio.sleep(1)
+
+    disk.is_behind = True
+    await flood(b"old/")
+    store.upgrade(4)
+    await trio.sleep(30)
+    old_bytes = store.sealable_bytes
+    assert old_bytes > 11 << 20
+    await flood(b"new/")
+    assert store.sealable_bytes < old_bytes + (5 << 20)
 
 
 async def test_copies_share_one_blob(store: Store, autojump_clock: object) -> None:
