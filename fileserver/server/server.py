@@ -186,7 +186,7 @@ async def serve(
             nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
             nursery.start_soon(stop_if_different, directory, backend.comparison)
             nursery.start_soon(stop_if_superseded, directory, transport, node, store)
-            for task in (
+            tasks: Sequence[Callable[[], Awaitable[object]]] = (
                 partial(backend.memory.watch, store, blobs),
                 partial(backend.disk.watch, directory),
                 partial(backend.date_exchange.run, _log_event),
@@ -202,7 +202,8 @@ async def serve(
                 encryption.follow_files,
                 *renewing,
                 *admitting,
-            ):
+            )
+            for task in tasks:
                 nursery.start_soon(task)
             await nursery.start(clients.run)  # Last: a server that replies accepts connections on all ports.
             _log.info("recovered", extra={"seconds": round(trio.current_time() - started_at, 3), "files": store.files})

@@ -56,7 +56,7 @@ def disk_table(rows: Sequence[Row], tls: TlsFiles | None, seconds: float) -> Ite
     answering = [row for row in rows if row.answers]
     with ThreadPoolExecutor(max(len(answering), 1)) as threads:
         surveys = [*threads.map(ask, answering)]
-    parts = next((survey["bytes"] for survey in surveys if not isinstance(survey, str)), {})
+    parts: dict[str, int] = next((survey["bytes"] for survey in surveys if not isinstance(survey, str)), {})
     yield _line("id", [*parts, "total"])
     for row, survey in zip(answering, surveys, strict=True):
         server_id = str(row.server_id or "-")
