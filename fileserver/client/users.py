@@ -12,13 +12,14 @@ from collections.abc import Iterable, Sequence
 import attrs
 
 from fileserver.client.arguments import encode_client, encode_prefix, whole_number
+from fileserver.client.chosen_secrets import check_secret
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, DeniedError
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers, users
-from fileserver.model.commands import Proposal, RemoveUser, SetKey, SetQuota, SetUser
+from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
 from fileserver.model.queries import ListQuotas, ListRules, ListUsers
 from fileserver.model.users import BACKUP, BACKUP_KEYS, LEVELS, REQUESTS, TOKEN, hash_token
 
@@ -67,13 +68,16 @@ class AsyncUsers:
 
     async def list(self) -> Sequence[User]:
         """Return the users whose permissions the caller could change, and the caller itself."""
+        return [*map(_user, (await self._list()).users)]
+
+    async def _list(self) -> answers.Users:
         try:
             answer = await self._session.call(ListUsers(is_complete=True))
         except DeniedError:
             raise
         except BadRequestError:  # Release 0.4.0 finds one field too many.
             answer = await self._session.call(ListUsers())
-        return [_user(each) for each in expect(answers.Users, answer).users]
+        return expect(answers.Users, answer)
 
     async def public(self) -> Sequence[tuple[str, bytes]]:
         """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""
@@ -91,9 +95,13 @@ class AsyncUsers:
         backup_keys: bool = False,
         requests_per_second: int = 0,
         has_token: bool = True,
+        token: str | None = None,
     ) -> str:
-        """Add a user and return the token, which can't be retrieved later. Without a token it needs a certificate."""
-        token = random_token() if has_token else ""
+        """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
+
+        Without a token, the user needs a certificate.
+        """
+        token = check_secret(token, is_key=False) if token is not None else random_token() if has_token else ""
         settings = [*_permissions(read, write, admin), *_backup_permissions(backup, backup_keys), token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
@@ -117,17 +125,30 @@ class AsyncUsers:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=True)
 
-    async def new_token(self, name: str) -> str:
-        """Replace a user's token and return the new one. Clients that used the old one are signed out."""
-        token = random_token()
-        await self._set(name, [token_setting(token)], exists=True)
+    async def new_token(self, name: str, *, token: str | None = None, keep_old_seconds: int = 0) -> str:
+        """Replace a user's token by a given or random one, and return that. The old one works for some more seconds."""
+        if token is None and not keep_old_seconds:  # Every release can do that.
+            token = random_token()
+            await self._set(name, [token_setting(token)], exists=True)
+            return token
+        token = random_token() if token is None else check_secret(token, is_key=False)
+        setting = token_setting(token, (await self._list()).salts.get(encode_client(name)))
+        await self._replace_secret(name, setting.partition(b" ")[2], keep_old_seconds, is_key=False)
         return token
 
-    async def new_key(self, name: str) -> str:
-        """Return a new secret key for S3, whose access key is the user's name. The old one stops working at once."""
-        key = random_key()
-        await self._session.call(Proposal((SetKey(encode_client(name), key.encode()),)))
+    async def new_key(self, name: str, *, key: str | None = None, keep_old_seconds: int = 0) -> str:
+        """Replace a user's secret key for S3, as `new_token` does. The access key is the user's name."""
+        if key is None and not keep_old_seconds:
+            key = random_key()
+            await self._session.call(Proposal((SetKey(encode_client(name), key.encode()),)))
+            return key
+        key = random_key() if key is None else check_secret(key, is_key=True)
+        await self._replace_secret(name, key.encode(), keep_old_seconds, is_key=True)
         return key
+
+    async def _replace_secret(self, name: str, secret: bytes, keep_old_seconds: int, *, is_key: bool) -> None:
+        seconds = whole_number("keep_old_seconds", keep_old_seconds)
+        await self._session.call(Proposal((ReplaceSecret(encode_client(name), secret, is_key, seconds),)))
 
     async def remove_key(self, name: str) -> None:
         """Remove a user's secret key for S3, if there is one."""
@@ -184,8 +205,12 @@ class Users:
         backup_keys: bool = False,
         requests_per_second: int = 0,
         has_token: bool = True,
+        token: str | None = None,
     ) -> str:
-        """Add a user and return the token, which can't be retrieved later. Without a token it needs a certificate."""
+        """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
+
+        Without a token, the user needs a certificate.
+        """
         return run(
             self._core.add(
                 name,
@@ -196,6 +221,7 @@ class Users:
                 backup_keys=backup_keys,
                 requests_per_second=requests_per_second,
                 has_token=has_token,
+                token=token,
             )
         )
 
@@ -223,13 +249,13 @@ class Users:
             )
         )
 
-    def new_token(self, name: str) -> str:
-        """Replace a user's token and return the new one. Clients that used the old one are signed out."""
-        return run(self._core.new_token(name))
+    def new_token(self, name: str, *, token: str | None = None, keep_old_seconds: int = 0) -> str:
+        """Replace a user's token by a given or random one, and return that. The old one works for some more seconds."""
+        return run(self._core.new_token(name, token=token, keep_old_seconds=keep_old_seconds))
 
-    def new_key(self, name: str) -> str:
-        """Return a new secret key for S3, whose access key is the user's name. The old one stops working at once."""
-        return run(self._core.new_key(name))
+    def new_key(self, name: str, *, key: str | None = None, keep_old_seconds: int = 0) -> str:
+        """Replace a user's secret key for S3, as `new_token` does. The access key is the user's name."""
+        return run(self._core.new_key(name, key=key, keep_old_seconds=keep_old_seconds))
 
     def remove_key(self, name: str) -> None:
         """Remove a user's secret key for S3, if there is one."""
@@ -281,9 +307,9 @@ def _checked(prefixes: Prefixes) -> Prefixes:
     return prefixes
 
 
-def token_setting(token: str) -> bytes:
+def token_setting(token: str, salt: bytes | None = None) -> bytes:
     """Return the line of a user's settings that has the hash of a token."""
-    salt = secrets.token_hex(16).encode()
+    salt = salt or secrets.token_hex(16).encode()
     return b"%b %b %b" % (TOKEN, salt, hash_token(salt, token.encode())) if token else b"%b " % TOKEN
 
 

@@ -125,6 +125,8 @@ class Users:
     """Users, sorted by name. Their keys and the hashes of their tokens must not reach clients."""
 
     users: Sequence[User]
+    salts: Mapping[Name, bytes] = attrs.field(factory=dict)
+    """Those of their tokens. With the same salt, the store can tell whether a new token is the present one."""
 
 
 @value
@@ -140,6 +142,8 @@ class Key:
 
     credential: int
     secret: bytes = attrs.field(repr=False)
+    old_keys: tuple[Key, ...] = ()
+    """The replaced ones that still work."""
 
 
 @value

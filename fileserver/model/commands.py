@@ -543,6 +543,17 @@ class AddKey:
     content: Content = attrs.field(repr=False)
 
 
+@command(81, "replace secret", since=4, needs_memory=False, needs_disk=False)
+class ReplaceSecret:
+    """Set a user's token or key, unless it is that already. The user's other ones end within some time."""
+
+    name: Name
+    content: Content = attrs.field(repr=False)
+    """The key, or the token's salt and hash."""
+    is_key: bool = False
+    keep_seconds: Exptime = 0
+
+
 @command(14, "set quota")
 class SetQuota:
     """Limit the files whose names start with a prefix; 0 means no limit."""
@@ -814,6 +825,7 @@ Command: TypeAlias = (
     | RemoveUser
     | SetKey
     | AddKey
+    | ReplaceSecret
     | SetQuota
     | BeginImport
     | ImportFile

@@ -138,7 +138,7 @@ class ListUsers:
     """Ask for the `Users` whose permissions the client could change, and for its own user."""
 
     is_complete: bool = False
-    """Whether to include what the clients of release 0.4.0 can't parse: the permissions for backups."""
+    """Whether to include what the clients of release 0.4.0 can't parse: the permissions for backups, and salts."""
 
 
 @value

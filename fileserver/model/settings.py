@@ -1,13 +1,14 @@
 """Users, quotas and rules as text, as backups have them.
 
 Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
-``key <name> <secret>``, ``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.rule_set`. A line
-``rows <count>`` says how many of the backup's files stand for kept versions and tombstones.
+``key <name> <secret>``, ``old-token`` or ``old-key`` with ``<name> <microseconds left> <secret>``,
+``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.rule_set`. A line ``rows <count>`` says
+how many of the backup's files stand for kept versions and tombstones.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
@@ -16,9 +17,20 @@ import attrs
 from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RULE_SET_WORDS, RuleSet
-from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User, has_new_settings
+from fileserver.model.users import (
+    OLD_SECRET_BYTES_MAX,
+    OLD_SECRETS_MAX,
+    REQUESTS,
+    SETTINGS_BYTES_MAX,
+    USER_BYTES_MAX,
+    OldSecret,
+    User,
+    has_new_settings,
+)
 from fileserver.model.values import frozen
 
+_OLD_WORDS: Final = (b"old-token", b"old-key")
+_LEFT_US_MAX: Final = 10**18
 _NO_SETTING: Final = REQUESTS + b" 0"
 """Stands for a user without token and permissions. Release 0.2.0 wrote nothing there, which an import refuses."""
 
@@ -33,30 +45,43 @@ class ClusterSettings:
     rows: int = 0
     keys: Mapping[Name, bytes] = attrs.field(factory=dict, repr=False)
     """The users' secret keys for S3, if the backup was made with them."""
+    old_secrets: Mapping[Name, Sequence[OldSecret]] = attrs.field(factory=dict)
+    """They have no credentials, and their deadlines count from the backup."""
 
     @classmethod
-    def of(cls, users: Mapping[Name, User], quotas: Collection[Quota], *, with_keys: bool = False) -> ClusterSettings:
+    def of(
+        cls, users: Mapping[Name, User], quotas: Collection[Quota], clock_us: int = 0, *, with_keys: bool = False
+    ) -> ClusterSettings:
         """Return the present ones."""
         in_order = sorted(users.items())
         keys = {name: user.key for name, user in in_order if with_keys and user.key}
-        return cls({name: user.settings for name, user in in_order}, quotas, keys=keys)
+        old_secrets: dict[Name, list[OldSecret]] = {}
+        for name, user in in_order:
+            for each in user.old_secrets:
+                if each.deadline_us > clock_us and (with_keys or not each.is_key):
+                    saved = attrs.evolve(each, credential=0, deadline_us=each.deadline_us - clock_us)
+                    old_secrets.setdefault(name, []).append(saved)
+        return cls({name: user.settings for name, user in in_order}, quotas, keys=keys, old_secrets=old_secrets)
 
     @property
     def has_new_users(self) -> bool:
         """Whether restoring the users needs cluster version 4."""
-        return bool(self.keys) or any(map(has_new_settings, self.users.values()))
+        return bool(self.keys or self.old_secrets) or any(map(has_new_settings, self.users.values()))
 
     @classmethod
     def parse(cls, text: bytes) -> ClusterSettings:
         """Read what `encode` returned. Raises ValueError."""
         users: dict[Name, list[bytes]] = {}
         quotas, rules, rows, keys = [], [], 0, {}
+        old_secrets: dict[Name, list[OldSecret]] = {}
         for line in text.splitlines():
             word, name, *value = line.split(b" ", 2)
             if word == b"user" and value:
                 users.setdefault(name, []).append(value[0] + b"\n")
             elif word == b"key" and value:
                 keys[name] = value[0]
+            elif word in _OLD_WORDS and value:
+                old_secrets.setdefault(name, []).append(_old_secret(word, value[0]))
             elif word == b"quota" and value:
                 files, prefix = value[0].split(b" ")
                 quotas.append(Quota(prefix, int(name), int(files)))
@@ -67,7 +92,7 @@ class ClusterSettings:
             else:
                 raise ValueError("a line is about neither a user nor a quota")
         joined = {name: b"".join(lines) for name, lines in users.items()}
-        return cls(joined, quotas, RuleSet.parse(b"\n".join(rules)), rows, keys)
+        return cls(joined, quotas, RuleSet.parse(b"\n".join(rules)), rows, keys, old_secrets)
 
     def encode(self) -> bytes:
         """Return a line for each setting."""
@@ -81,8 +106,20 @@ class ClusterSettings:
             for line in text.splitlines() or [b""]
         ]
         lines += [b"key %b %b\n" % each for each in self.keys.items()]
+        lines += [
+            b"%b %b %d %b\n" % (_OLD_WORDS[each.is_key], name, each.deadline_us, each.secret)
+            for name, own in self.old_secrets.items()
+            for each in own
+        ]
         lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
         return chain(lines, self.rule_set.lines(), [b"rows %d\n" % self.rows] if self.rows else ())
+
+
+def _old_secret(word: bytes, text: bytes) -> OldSecret:
+    left_us, secret = text.split(b" ", 1)
+    if not 0 < int(left_us) <= _LEFT_US_MAX:
+        raise ValueError("the time of an old secret is out of range")
+    return OldSecret(word == b"old-key", 0, int(left_us), secret)
 
 
 def why_not_storable(text: bytes) -> str | None:
@@ -94,6 +131,9 @@ def why_not_storable(text: bytes) -> str | None:
     # Token and permissions are set separately, each up to the limit.
     if any(len(name) > USER_BYTES_MAX or len(own) > 3 * SETTINGS_BYTES_MAX for name, own in settings.users.items()):
         return "the name or the settings of a user are too long"
+    for own in settings.old_secrets.values():
+        if len(own) > 2 * OLD_SECRETS_MAX or any(len(each.secret) > OLD_SECRET_BYTES_MAX for each in own):
+            return "a user has too many old secrets, or one is too long"
     for quota in settings.quotas:
         is_in_range = all(0 <= most <= MAX_EXPTIME_SECONDS for most in (quota.bytes_max, quota.files_max))
         if not is_in_range or len(quota.prefix) > QUOTA_PREFIX_BYTES_MAX:

@@ -54,6 +54,10 @@ WITHOUT_USERS: Final = 2**62
 USER_BYTES_MAX: Final = 64
 """The longest name of a user or client."""
 KEY_BYTES_MAX: Final = 128
+OLD_SECRET_BYTES_MAX: Final = 256
+"""Enough for every key, and for the salt and the hash that a client makes of a token."""
+OLD_SECRETS_MAX: Final = 4
+"""How many replaced tokens of a user can work at a time, and how many replaced keys."""
 SETTINGS_BYTES_MAX: Final = 64 * 1024
 _REQUESTS_MAX: Final = 10**9
 _NUMBER_BYTES_MAX: Final = 10
@@ -162,6 +166,18 @@ def has_new_settings(text: bytes) -> bool:
 
 
 @frozen
+class OldSecret:
+    """A token or key that has been replaced, and works until its deadline."""
+
+    is_key: bool
+    credential: int
+    deadline_us: int
+    """On the cluster clock. In a backup, the time that was left."""
+    secret: bytes = attrs.field(repr=False)
+    """As in `User`: the key, or the token's salt and hash."""
+
+
+@frozen
 class User:
     """A user. Replaced as a whole when anything changes."""
 
@@ -176,10 +192,13 @@ class User:
     """The key's credential; 0 without a key."""
     key: bytes = attrs.field(default=b"", repr=False)
     """The secret key for S3."""
+    old_secrets: tuple[OldSecret, ...] = ()
+    """Of each kind, the most recently replaced one is last."""
 
     def has_credential(self, credential: int) -> bool:
-        """Return whether a credential greater than 0 is that of the present token or key."""
-        return credential in (self.credential, self.key_credential)
+        """Return whether a credential greater than 0 is that of a token or key that works."""
+        is_present = credential in (self.credential, self.key_credential)
+        return is_present or any(each.credential == credential for each in self.old_secrets)
 
     @property
     def settings(self) -> bytes:
@@ -191,10 +210,16 @@ class User:
             lines.append(b"%b %b" % (TOKEN, self.token))
         return b"\n".join(lines)
 
-    def accepts(self, token: bytes) -> bool:
-        """Return whether this is the user's token. This takes the same time for any token."""
-        salt, _, hashed = self.token.partition(b" ")
-        return hmac.compare_digest(hash_token(salt, token), hashed) and bool(hashed)
+    @property
+    def salt(self) -> bytes:
+        """That of the token."""
+        return self.token.partition(b" ")[0]
+
+    def credential_of(self, token: bytes) -> int:
+        """Return the credential of a token that works, or else 0. This takes the same time for any wrong token."""
+        if _matches(self.token, token):
+            return self.credential
+        return next((it.credential for it in self.old_secrets if not it.is_key and _matches(it.secret, token)), 0)
 
     @property
     def fingerprint(self) -> int:
@@ -202,7 +227,14 @@ class User:
         text = b"%b %d\n%b" % (self.name, self.credential, self.settings)
         if self.key:
             text += b"\nkey %d %b" % (self.key_credential, self.key)
+        for each in self.old_secrets:
+            text += b"\nold %d %d %d %b" % attrs.astuple(each)
         return int.from_bytes(blake2b(text, digest_size=16).digest(), "little")
+
+
+def _matches(stored: bytes, token: bytes) -> bool:
+    salt, _, hashed = stored.partition(b" ")
+    return hmac.compare_digest(hash_token(salt, token), hashed) and bool(hashed)
 
 
 def hash_token(salt: bytes, token: bytes) -> bytes:

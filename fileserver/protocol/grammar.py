@@ -14,6 +14,7 @@ docs/protocol.md describes the requests, except for these, which are only for ``
 * ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
 * ``tag`` and ``check-tags`` replace and check the tags of a version.
 * ``set-key`` replaces a user's secret key, and ``add-key`` sets one only for a user without a key.
+* ``replace-secret`` sets a key, or the salt and hash of a token. The previous one works for ``<exptime>`` more seconds.
 * ``lease``, ``resume-lease``, ``check-lease``, ``set-locks`` and ``locks`` serve mounts
   (:mod:`fileserver.model.file_locks`).
 * ``find`` describes the file with an identity, and ``excerpt`` is a ``fetch`` with ``#<identity>`` before the date.
@@ -37,7 +38,7 @@ from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.s3.puts import put_of
 from fileserver.model.settings import why_not_storable
-from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
+from fileserver.model.users import KEY_BYTES_MAX, OLD_SECRET_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.model.values import declared_fields
 from fileserver.protocol import requests
 from fileserver.protocol.details import JSON_BYTES_MAX
@@ -381,6 +382,9 @@ RULES: Final = {rule.word: rule for rule in (
          name=CLIENT, content=NUMBYTES, content_bytes_max=KEY_BYTES_MAX, once=True),
     Rule("add-key <name> <numbytes>", commands.AddKey,
          name=CLIENT, content=NUMBYTES, content_bytes_max=KEY_BYTES_MAX, once=True),
+    Rule("replace-secret <name> <is-key> <exptime> <numbytes>", commands.ReplaceSecret,
+         name=CLIENT, is_key=BOOLEAN, keep_seconds=EXPTIME, content=NUMBYTES, content_bytes_max=OLD_SECRET_BYTES_MAX,
+         once=True),
     Rule("share <name> <seconds> <endpoint>", queries.Share, name=NAME, seconds=SECONDS, endpoint=WORD),
     Rule("may-write <name> [<is-prefix>]", queries.MayWrite, name=NAME, is_prefix=SWITCH),
     Rule("locate <name> <first> <count> <version>", queries.Locate,

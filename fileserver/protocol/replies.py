@@ -190,12 +190,13 @@ def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - on
                     b"%d %d %d @%d %b\n" % (number, revision, size, modified_us, encode_attributes(attributes))
                 )
             return _sized(b"PARTS", [b"".join(lines)])
-        case Users(users):
-            return _sized(b"USERS", [*map(_user_lines, users)])
+        case Users(users, salts):
+            return _sized(b"USERS", [*map(_user_lines, users), *(b"%b salt %b\n" % each for each in salts.items())])
         case Locations(extents):
             return _sized(b"BLOBS", [b"%d %d %d %d %d %d\n" % (it.offset, *it.blob_id, *it[2:]) for it in extents])
-        case Key(credential, secret):
-            return b"KEY %d %b\r\n" % (credential, secret)
+        case Key(credential, secret, old_keys):
+            old = b",".join(b"%d:%b" % (each.credential, each.secret.hex().encode()) for each in old_keys)
+            return b"KEY %d %b%b\r\n" % (credential, secret, old and b" " + old)
         case Link(url):
             return _sized(b"LINK", [url.encode()])
         case BucketSettings():

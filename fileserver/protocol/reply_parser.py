@@ -426,15 +426,23 @@ def _parts(_size: bytes, content: bytes) -> PartList:
 
 def _users(_size: bytes, content: bytes) -> Users:
     matches_of: dict[bytes, list[list[bytes]]] = {}
-    for name, *match in _SETTING.matches(content.removesuffix(b"\n")) if content else []:
+    salts: dict[bytes, bytes] = {}
+    for name, *match, salt in _SETTING.matches(content.removesuffix(b"\n")) if content else []:
         matches_of.setdefault(name, []).append(match)
-    return Users([_user(name, matches) for name, matches in matches_of.items()])
+        if salt:
+            salts[name] = salt
+    return Users([_user(name, matches) for name, matches in matches_of.items()], salts)
 
 
 def _user(name: bytes, matches: list[list[bytes]]) -> User:
     permissions = tuple((level, prefix) for level, prefix, _, _ in matches if level)
     requests_per_second = max(int(limit or 0) for _, _, limit, _ in matches)
     return User(name, 0, HIDDEN_TOKEN if any(token for *_, token in matches) else b"", permissions, requests_per_second)
+
+
+def _key(credential: bytes, secret: bytes, old: bytes) -> Key:
+    pairs = re.findall(rb"([0-9]{1,20}):((?:[0-9a-f]{2})+)", old or b"")
+    return Key(int(credential), secret, tuple(Key(int(number), bytes.fromhex(text.decode())) for number, text in pairs))
 
 
 def _partly_known(version: bytes, date: bytes, _size: bytes, content: bytes) -> FoundInstant:
@@ -463,7 +471,7 @@ _FORMS: Final = {
     b"STATUS": _Form(b"STATUS <size>", _status),
     b"USERS": _Form(b"USERS <size>", _users),
     b"BLOBS": _Form(b"BLOBS <size>", _locations),
-    b"KEY": _Form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
+    b"KEY": _Form(b"KEY <n> <word>[ <word>]", _key),
     b"LINK": _Form(b"LINK <size>", lambda _size, url: Link(url.decode())),
     b"BUCKET": _Form(b"BUCKET <size>", lambda _size, encoded: BucketSettings.parse(encoded)),
     b"LOCKS": _Form(b"LOCKS <size>", _locks),
@@ -499,4 +507,4 @@ _UNKNOWN: Final = _Form(b"(file|prefix) <prefix>")
 _CLAIM: Final = _Form(b"<word> <n> <prefix>")
 _QUOTA: Final = _Form(b"<n> <n> <n> <n> <prefix>")
 _LEVEL: Final = b"|".join(LEVELS + BACKUP_LEVELS)
-_SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (_LEVEL, REQUESTS, TOKEN, NO_SETTINGS))
+_SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|salt <word>|%b)" % (_LEVEL, REQUESTS, TOKEN, NO_SETTINGS))

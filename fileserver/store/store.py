@@ -172,6 +172,8 @@ class Store(State):
                 self.change_upload((abandoned, self._extended(abandoned, clock_us)))
             if self.stagings.deadlines:
                 self.stagings.expire(clock_us)
+            if (secrets_us := self.users.next_deadline_us) is not None and secrets_us <= clock_us:
+                self.users.expire(clock_us)
             if self.history.next_trim_us() is not None:
                 self.history.trim(clock_us)
 
@@ -337,7 +339,7 @@ class Store(State):
         return self.table.quotas.by_prefix.values()
 
     def next_deadline_us(self) -> int | None:
-        """Return when the next file or upload expires or replaced content goes, on the cluster clock; None if never."""
+        """Return when something next expires or replaced content goes, on the cluster clock; None if never."""
         deadline_us, trim_us = self.table.next_deadline_us(), self.history.next_trim_us()
         if self.multipart.entries:
             abandoned_us: int = self.multipart.deadlines[0][0]
@@ -345,6 +347,8 @@ class Store(State):
         if self.stagings.deadlines:
             idle_us = min(self.stagings.deadlines.values())
             deadline_us = min(idle_us, deadline_us or idle_us)
+        if (secrets_us := self.users.next_deadline_us) is not None:
+            deadline_us = min(secrets_us, deadline_us or secrets_us)
         return deadline_us if trim_us is None else min(trim_us, deadline_us or trim_us)
 
     def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:

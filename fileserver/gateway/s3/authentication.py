@@ -3,13 +3,14 @@
 The gateway checks signatures, with keys that it gets from its server and remembers. What it remembers may be out of
 date, and that is safe in both directions. A signature is only refused after asking the server again. An upstream has
 the credential of the key that was used, or `WITHOUT_USERS`, so the cluster denies its requests from the moment at which
-that key is replaced or the first user is added.
+that key ends or the first user is added.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
@@ -110,7 +111,15 @@ class Authenticator:
         if key is None:
             why = "No user with this name has a key. An admin can make one with bin/fs users key NAME."
             raise S3Error("InvalidAccessKeyId", why, AWSAccessKeyId=name.decode("utf-8", "replace"))
-        chunks = signature.verify(request, key.secret)
+        try:
+            chunks = signature.verify(request, key.secret)
+        except S3Error:
+            for old in key.old_keys:
+                with suppress(S3Error):
+                    chunks, key = signature.verify(request, old.secret), old
+                    break
+            else:
+                raise
         upstream = self._upstreams.open(Principal(request.address, b"", name, key.credential))
         return Sender(upstream, name.decode(), chunks)
 

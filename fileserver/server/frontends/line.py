@@ -11,9 +11,9 @@ import attrs
 
 from fileserver.model.admin import AdminRequest, Stop
 from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, RulePage, StreamItem, Watching
-from fileserver.model.commands import Check, Proposal, Result
+from fileserver.model.commands import Aborted, Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.errors import IMPORTING, NOT_FOUND, Error, WatchTooSlow, invalid
+from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Denied, Error, WatchTooSlow, invalid
 from fileserver.model.files import Origin
 from fileserver.model.queries import (
     Dump,
@@ -90,6 +90,13 @@ _NO_TRANSACTION: Final = encode_error(invalid("there is no transaction; start on
 def _is_allowed_during(watch: Subscription, request: Request) -> bool:
     is_status = watch.with_commits and isinstance(request, GetStatus)
     return is_status or isinstance(request, (Unwatch, GetProgress, Quit, BadRequest))
+
+
+def _with_denial(result: Result, denial: Denied) -> Result:
+    """Give a denial its cause. The store can't, since its results have to be the same in every release."""
+    if isinstance(result, Aborted) and result.error == DENIED:
+        return Aborted(denial, result.position)
+    return denial if result == DENIED else result
 
 
 class LineConversation(Conversation[Request]):
@@ -361,6 +368,8 @@ class LineConversation(Conversation[Request]):
         """Reply to a group of changes."""
         if type(results) is not range:
             self._note_results(results)
+            if self._service.store.users.by_name and (denial := self._service.access.denial(self)) is not DENIED:
+                results = [_with_denial(each, denial) for each in results]
         if self._owed:
             self._complete_transactions(map(encode_results, zip(results), zip(proposals)))
         else:

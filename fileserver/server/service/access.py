@@ -26,6 +26,7 @@ from fileserver.model.commands import (
     RemoveUser,
     Rename,
     RenameAll,
+    ReplaceSecret,
     Result,
     RevokeInvitations,
     SetBucket,
@@ -176,7 +177,15 @@ class AccessControl:
         """Record that a query was denied, and return the error."""
         caller.tally.refusals += 1
         self._record("denied", caller, caller.author, request=title.encode(), name=name)
-        return DENIED
+        return self.denial(caller)
+
+    def denial(self, caller: Caller) -> Denied:
+        """Return the error for a client that lacks a permission, or whose token has been replaced."""
+        author = caller.author
+        if author is None or not 0 < author.credential < WITHOUT_USERS:
+            return DENIED
+        user = self._store.users.by_name.get(author.name)
+        return DENIED if user is None or user.has_credential(author.credential) else _WRONG_TOKEN
 
     def record(self, caller: Caller, event: str) -> None:
         """Record an event without details."""
@@ -199,6 +208,9 @@ class AccessControl:
                     self._record(event, recipient, author, name=command.name or b"*")
                 elif isinstance(command, SetKey):
                     self._record("key set" if command.content else "key removed", recipient, author, name=command.name)
+                elif isinstance(command, ReplaceSecret):
+                    event, kept = "key set" if command.is_key else "user set", b"%d" % command.keep_seconds
+                    self._record(event, recipient, author, name=command.name, old_kept_seconds=kept)
                 elif isinstance(command, AddKey):
                     self._record("key added", recipient, author, name=command.name)
                 elif isinstance(command, RevokeInvitations):

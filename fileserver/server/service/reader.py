@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from functools import partial
 from itertools import accumulate, islice
@@ -86,6 +87,7 @@ from fileserver.store.queries.past import Past
 Admit: TypeAlias = Callable[[Invite | Join], Status | Error]
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
+_is_reusable_salt: Final = re.compile(rb"[0-9a-z]{1,64}").fullmatch
 _LOCATED_MAX: Final = 5000
 """More than the largest file has whole blobs. Listing that many takes about 10 ms."""
 
@@ -365,9 +367,11 @@ class Reader:
         rights, own_name = self._access.rights(caller), self._access.user_of(caller)
         users = [user for _, user in sorted(self._store.users.by_name.items())]
         visible = [user for user in users if user.name == own_name or rights.cover(user.permissions)]
+        if users and not visible:
+            return self._access.deny(caller, "users")
         if not query.is_complete:
-            visible = [*map(_as_released, visible)]
-        return self._access.deny(caller, "users") if users and not visible else Users(visible)
+            return Users([*map(_as_released, visible)])
+        return Users(visible, {user.name: user.salt for user in visible if _is_reusable_salt(user.salt)})
 
     def _get_key(self, name: Name) -> Key | Done | Error:
         """Reveal a secret. The front end has made sure that the caller is this server's gateway."""
@@ -375,7 +379,10 @@ class Reader:
         if not users:
             return DONE
         user = users.get(name)
-        return Key(user.key_credential, user.key) if user is not None and user.key else NOT_FOUND
+        if user is None or not user.key:
+            return NOT_FOUND
+        old_keys = tuple(Key(each.credential, each.secret) for each in user.old_secrets if each.is_key)
+        return Key(user.key_credential, user.key, old_keys)
 
     def _get_bucket(self, caller: Caller, query: GetBucket) -> BucketSettings | Error:
         """Return settings. The front end has made sure that a caller who claims to be the gateway is."""

@@ -229,7 +229,7 @@ class Streams:
             return
         store, clock_us = self._store, self._backend.clock_us()
         users = store.users.by_name if query.with_settings else {}
-        settings = ClusterSettings.of(users, store.quotas, with_keys=query.with_keys)
+        settings = ClusterSettings.of(users, store.quotas, clock_us, with_keys=query.with_keys)
         if query.with_settings:  # The client gets everything, and may never say that its backup is complete.
             self._access.record(caller, "backup with keys begun" if query.with_keys else "backup begun")
         if query.with_kept:

@@ -23,7 +23,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.answers import EventPage, Progress
-from fileserver.model.errors import DENIED, IMPORTING, Error, Gone, Invalid, NotApplied, Reason, WatchTooSlow
+from fileserver.model.errors import IMPORTING, Error, Gone, Invalid, NotApplied, Reason, WatchTooSlow
 from fileserver.model.events import Event
 from fileserver.model.files import Name
 from fileserver.model.queries import Watch
@@ -216,7 +216,7 @@ class Watches:
         """Return the prefixes whose events a watch gets. Permissions may have changed since it began."""
         prefixes = self._access.rights(watch.caller).readable(watch.topic.prefix)
         if not prefixes:
-            return DENIED
+            return self._access.denial(watch.caller)
         if watch.with_commits and prefixes != watch.readable:  # Files have appeared or vanished without an event.
             return Gone(self._store.version + 1)
         return prefixes

@@ -9,6 +9,7 @@ from fileserver.model.commands import (
     ForgetContent,
     ImportFile,
     RemoveUser,
+    ReplaceSecret,
     ReportDigest,
     SetQuota,
     SetUser,
@@ -41,6 +42,14 @@ def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
     else:
         state.users.remove(changes.rights, command.name)
     state.on_rules_changed()  # The permissions decide which rules a user sees.
+
+
+def replace_secret(command: ReplaceSecret, changes: Changes) -> None:
+    """Set a token or key, and keep the old one for a while."""
+    state = changes.state_as(Role.ANYONE)
+    deadline_us = deadline_after(max(command.keep_seconds, 0), state.clock_us)
+    secret = parameters(command.content)
+    state.users.replace_secret(changes.rights, command.name, secret, deadline_us, is_key=command.is_key)
 
 
 def set_quota(command: SetQuota, state: State) -> Work[int]:
@@ -116,7 +125,7 @@ def end_import(command: EndImport, state: State) -> Work[int]:
     if state.cluster_version < VERSION_4 and settings.has_new_users:
         raise Refused(Invalid(Reason.BAD_USER))
     if settings.users:
-        state.users.replace_all(settings.users, settings.keys)
+        state.users.replace_all(settings, state.clock_us)
     for quota in settings.quotas:
         yield from state.count_quota(quota.prefix, quota.bytes_max, quota.files_max)
     for bucket in settings.rule_set.lifecycles if state.cluster_version >= VERSION_4 else ():

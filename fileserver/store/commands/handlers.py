@@ -114,6 +114,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             server_id = max(command.at_least, state.admissions.last_server_id + 1)
             state.admissions = state.admissions._replace(last_server_id=server_id)
             return server_id
+        case commands.ReplaceSecret():
+            admin_handlers.replace_secret(command, changes)
         case commands.SetBucket():
             buckets = changes.state_as(Role.ADMIN, command.name).buckets
             changes.meter.charge(size_of(command.content))

@@ -21,7 +21,8 @@ Theory of operation
                     pieces before it. The header counts both kinds together with the stagings
     ``CLIENTS``     names (array), numbers and times of their last changes (columns), results (array)
     ``USERS``       the last credential, and for each user an array of name, credential and settings, which
-                    the key's credential and the key follow if there is one
+                    the key's credential and the key follow if there is one. Since cluster version 4, an array of the
+                    fields of each `OldSecret` follows these
     ``QUOTAS``      for each quota an array of prefix, maximum bytes and files
     ``FILES``       names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), content (array). The
                     first content can be `IN_PIECES`: then it is in the pieces before the chunk. If any file has a
@@ -55,11 +56,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
+import attrs
 import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, Rope, pieces_of
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of, fold_origin
 from fileserver.model.multipart import MultipartUpload
+from fileserver.model.users import OldSecret
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, RopePart
@@ -168,11 +171,13 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
     """Encode the users, if there were ever any."""
     if not users:
         return
-    items: list[tuple[bytes | int, ...]] = []
+    items: list[tuple[object, ...]] = []
     size_bytes = 0
     for name, user in sorted(users.by_name.items()):
-        items.append((name, user.credential, user.settings, *((user.key_credential, user.key) if user.key else ())))
+        optional = (user.key_credential, user.key) if user.key or user.old_secrets else ()
+        items.append((name, user.credential, user.settings, *optional, *map(attrs.astuple, user.old_secrets)))
         size_bytes += len(user.settings) + len(user.key) + _USER_OVERHEAD_BYTES
+        size_bytes += sum(len(each.secret) + _USER_OVERHEAD_BYTES for each in user.old_secrets)
         if size_bytes >= PIECE_BYTES:
             yield cbor2.dumps((USERS, users.last_credential, *items))
             items, size_bytes = [], 0
@@ -190,11 +195,13 @@ def load_users(users: UserTable, fields: Sequence[Any]) -> None:
     last_credential, *items = fields
     require_numbers(last_credential, *(item[1] for item in items))
     for name, credential, settings, *rest in items:
-        key_credential, key = rest or (0, b"")
+        key_credential, key, *others = rest or (0, b"")
         require_numbers(key_credential)
         if type(name) is not bytes or type(settings) is not bytes or type(key) is not bytes:
             raise BadSnapshot("a user's name or settings aren't byte strings")
-        users.load(name, credential, settings, key_credential, key)
+        if any([*map(type, each)] != [bool, int, int, bytes] for each in others):
+            raise BadSnapshot("an old secret of a user is invalid")
+        users.load(name, credential, settings, key_credential, key, tuple(OldSecret(*each) for each in others))
     users.last_credential = last_credential
 
 

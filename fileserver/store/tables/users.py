@@ -3,7 +3,8 @@
 Theory of operation
     Every proposal has an author, with a *credential* that proves who it is. Each new token or key gets the next
     number, which is the credential of the connections that have signed in with it. So they lose their permissions with
-    the very log entry that removes the user or replaces the token or key.
+    the very log entry that removes the user or replaces the token or key. A replaced secret can also be kept for a
+    while, with its credential. It then ends like a file that expires, at one position of the log.
 
     The first user comes with the user `ANYONE`, who may write everything. So programs keep working while they get their
     credentials, until an admin removes it.
@@ -15,13 +16,14 @@ Invariants
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import attrs
 
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.files import Name
+from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import (
     ADMIN,
     ALL_RIGHTS,
@@ -30,10 +32,13 @@ from fileserver.model.users import (
     BY_SERVER,
     KEY_BYTES_MAX,
     NO_RIGHTS,
+    OLD_SECRET_BYTES_MAX,
+    OLD_SECRETS_MAX,
     OPERATOR,
     USER_BYTES_MAX,
     WRITE,
     Author,
+    OldSecret,
     Rights,
     Settings,
     User,
@@ -42,6 +47,7 @@ from fileserver.store.refused import Refused
 
 _EVERYTHING: Final = b""
 _is_key: Final = re.compile(rb"[!-~]{16,%d}" % KEY_BYTES_MAX).fullmatch
+_is_hashed_token: Final = re.compile(rb"[!-~]{1,64} [0-9a-f]{64}").fullmatch
 _NOBODY: Final = User(b"", 0, b" " + b"0" * 64, ())
 
 
@@ -53,6 +59,8 @@ class UserTable:
     last_credential: int = 0
     """None is used twice, even if all users have been removed in between."""
     digest: int = 0
+    next_deadline_us: int | None = None
+    """No old secret ends earlier. This may be the deadline of one that has been removed."""
     _rights: dict[Name, Rights] = attrs.field(factory=dict, init=False)
     """Rights cache, cleared when users change."""
 
@@ -80,8 +88,7 @@ class UserTable:
 
     def sign_in(self, name: Name, token: bytes) -> int:
         """Return the credential of a user with this token; 0 if there is none."""
-        user = self.by_name.get(name, _NOBODY)
-        return user.credential if user.accepts(token) else 0
+        return self.by_name.get(name, _NOBODY).credential_of(token)
 
     # Changes. They raise Refused.
 
@@ -104,7 +111,8 @@ class UserTable:
         credential = old.credential if settings.token is None else self.last_credential + 1
         limit = old.requests_per_second if settings.requests_per_second is None else settings.requests_per_second
         token = old.token if settings.token is None else settings.token
-        user = User(name, credential, token, permissions, limit, old.key_credential, old.key)
+        kept = tuple(each for each in old.old_secrets if each.is_key or settings.token is None)
+        user = User(name, credential, token, permissions, limit, old.key_credential, old.key, kept)
         if not self._has_admin_with(name, user):
             raise Refused(Invalid(Reason.NO_ADMIN))
         if not self.by_name:
@@ -114,17 +122,46 @@ class UserTable:
 
     def set_key(self, rights: Rights, name: Name, key: bytes, *, replaces: bool = True) -> None:
         """Set a user's key; with an empty one, remove it. Unless this ``replaces``, an existing key stays."""
-        old = self.by_name.get(name)
-        if old is None:
-            raise Refused(Invalid(Reason.NO_USER) if rights.admin else DENIED)
-        if not rights.cover(old.permissions):
-            raise Refused(DENIED)
+        old = self._to_change(rights, name)
         if key and (name == ANYONE or not _is_key(key)):
             raise Refused(Invalid(Reason.BAD_KEY))
         if old.key and not replaces:
             return
         self.last_credential += bool(key)
-        self._put(attrs.evolve(old, key_credential=self.last_credential if key else 0, key=key))
+        kept = tuple(each for each in old.old_secrets if not each.is_key)
+        self._put(attrs.evolve(old, key_credential=self.last_credential if key else 0, key=key, old_secrets=kept))
+
+    def replace_secret(self, rights: Rights, name: Name, secret: bytes, deadline_us: int, *, is_key: bool) -> None:
+        """Set a token or key. The user's other ones end by the deadline, or at once if that is 0.
+
+        A secret that works already keeps its credential, so that repeating this signs nobody out.
+        """
+        user = self._to_change(rights, name)
+        if name == ANYONE or not (_is_key if is_key else _is_hashed_token)(secret):
+            raise Refused(Invalid(Reason.BAD_KEY if is_key else Reason.BAD_USER))
+        credential, present = (user.key_credential, user.key) if is_key else (user.credential, user.token)
+        working = [each for each in user.old_secrets if each.is_key == is_key]
+        working += [OldSecret(is_key, credential, deadline_us, present)] if present else []
+        credential = next((each.credential for each in working if each.secret == secret), self.last_credential + 1)
+        kept = [
+            attrs.evolve(each, deadline_us=min(each.deadline_us, deadline_us))
+            for each in working
+            if deadline_us and each.secret != secret and len(each.secret) <= OLD_SECRET_BYTES_MAX
+        ]
+        old_secrets = *(each for each in user.old_secrets if each.is_key != is_key), *kept[-OLD_SECRETS_MAX:]
+        self.last_credential = max(self.last_credential, credential)
+        if is_key:
+            self._put(attrs.evolve(user, key_credential=credential, key=secret, old_secrets=old_secrets))
+        else:
+            self._put(attrs.evolve(user, credential=credential, token=secret, old_secrets=old_secrets))
+
+    def expire(self, clock_us: int) -> None:
+        """End the old secrets that are due."""
+        for user in [each for each in self.by_name.values() if each.old_secrets]:
+            self._put(attrs.evolve(user, old_secrets=tuple(it for it in user.old_secrets if it.deadline_us > clock_us)))
+        self.next_deadline_us = None
+        for user in self.by_name.values():
+            self._note_deadlines(user.old_secrets)
 
     def remove(self, rights: Rights, name: Name) -> None:
         """Remove a user; with an empty name, all of them."""
@@ -134,31 +171,47 @@ class UserTable:
             self.by_name, self.digest = {}, 0
             self._rights.clear()
             return
-        old = self.by_name.get(name)
-        if old is None:
-            raise Refused(Invalid(Reason.NO_USER) if rights.admin else DENIED)
-        if not rights.cover(old.permissions):
-            raise Refused(DENIED)
+        self._to_change(rights, name)
         if not self._has_admin_with(name, None):
             raise Refused(Invalid(Reason.NO_ADMIN))
         self.digest -= self.by_name.pop(name).fingerprint
         self._rights.clear()
 
-    def replace_all(self, settings: Mapping[Name, bytes], keys: Mapping[Name, bytes]) -> None:
+    def replace_all(self, backup: ClusterSettings, clock_us: int) -> None:
         """Replace all users by those of a backup. Nobody stays signed in."""
         new = UserTable(last_credential=self.last_credential)
         try:
-            for name, text in settings.items():
+            for name, text in backup.users.items():
                 new.last_credential += 1
                 new.load(name, new.last_credential, text)
         except ValueError as error:
             raise Refused(Invalid(Reason.BAD_USER)) from error
-        for name, key in keys.items():
+        for name, key in backup.keys.items():
             new.set_key(ALL_RIGHTS, name, key)
+        for name, old_secrets in backup.old_secrets.items():
+            new._restore_old_secrets(name, old_secrets, clock_us)
         if not new._has_admin_with(b"", None):
             raise Refused(Invalid(Reason.NO_ADMIN))
         self.by_name, self.last_credential, self.digest = new.by_name, new.last_credential, new.digest
+        self.next_deadline_us = new.next_deadline_us
         self._rights.clear()
+
+    def _restore_old_secrets(self, name: Name, saved: Sequence[OldSecret], clock_us: int) -> None:
+        restored = tuple(
+            attrs.evolve(each, credential=credential, deadline_us=clock_us + each.deadline_us)
+            for credential, each in enumerate(saved, self.last_credential + 1)
+        )
+        self.last_credential += len(restored)
+        self._put(attrs.evolve(self._to_change(ALL_RIGHTS, name), old_secrets=restored))
+
+    def _to_change(self, rights: Rights, name: Name) -> User:
+        """Return a user whom a client with these rights may change."""
+        user = self.by_name.get(name)
+        if user is None:
+            raise Refused(Invalid(Reason.NO_USER) if rights.admin else DENIED)
+        if not rights.cover(user.permissions):
+            raise Refused(DENIED)
+        return user
 
     def _has_admin_with(self, name: Name, user: User | None) -> bool:
         """Return whether somebody may do everything after this user has been replaced."""
@@ -173,15 +226,29 @@ class UserTable:
         self.digest += user.fingerprint - (0 if old is None else old.fingerprint)
         self.by_name[user.name] = user
         self._rights.clear()
+        self._note_deadlines(user.old_secrets)
+
+    def _note_deadlines(self, old_secrets: Iterable[OldSecret]) -> None:
+        for each in old_secrets:
+            self.next_deadline_us = min(each.deadline_us, self.next_deadline_us or each.deadline_us)
 
     # Snapshots
 
     def copy(self) -> UserTable:
         """Return a copy."""
-        return UserTable(self.by_name.copy(), self.last_credential, self.digest)
+        return UserTable(self.by_name.copy(), self.last_credential, self.digest, self.next_deadline_us)
 
-    def load(self, name: Name, credential: int, text: bytes, key_credential: int = 0, key: bytes = b"") -> None:
+    def load(
+        self,
+        name: Name,
+        credential: int,
+        text: bytes,
+        key_credential: int = 0,
+        key: bytes = b"",
+        old_secrets: tuple[OldSecret, ...] = (),
+    ) -> None:
         """Add a user from a snapshot. Raises ValueError."""
         settings = Settings.parse(text)
         limit = settings.requests_per_second or 0
-        self._put(User(name, credential, settings.token or b"", settings.permissions or (), limit, key_credential, key))
+        token, permissions = settings.token or b"", settings.permissions or ()
+        self._put(User(name, credential, token, permissions, limit, key_credential, key, old_secrets))

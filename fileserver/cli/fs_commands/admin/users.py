@@ -13,21 +13,38 @@ from typing import Any, Final
 import attrs
 import click
 
-from fileserver.cli.common import PlainNumber, fail, warn
+from fileserver.cli.common import PathOption, PlainNumber, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
-from fileserver.cli.fs_commands.connection import administrator, connected
+from fileserver.cli.fs_commands.connection import administrator, client_options, connected
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.cli.units import Count, Size
+from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.users import User
+from fileserver.config.text_files import decode_text
 from fileserver.host.programs import as_typed
+from fileserver.model.errors import Reason
 from fileserver.model.users import ANYONE
 
 _ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
 _FOR_BACKUPS: Final = ("backup", "backup_keys")
+_SECRET_FILE_BYTES_MAX: Final = 4096
+_FROM: Final = click.option(
+    "--from",
+    "file",
+    type=PathOption(allow_dash=True),
+    metavar="FILE",
+    help="Take the secret from FILE, or - for standard input. It needs at least 20 random characters.",
+)
+_KEEP_OLD: Final = click.option(
+    "--keep-old",
+    type=WholeDuration(min=0),
+    default=0,
+    metavar="TIME",
+    help="Let the old secret work this much longer: seconds, or such as 1h.",
+)
 
 
 def _prefixes(level: str, meaning: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -138,25 +155,67 @@ def _list_users(client: Client, as_json: bool) -> None:
 @click.argument("name")
 @_permissions
 @click.option("--certificate", is_flag=True, help="Make no token: the user has a certificate with this name.")
+@_FROM
 @click.pass_context
-def add(context: click.Context, name: str, certificate: bool, permissions: dict[str, Any]) -> None:
+def add(context: click.Context, name: str, certificate: bool, file: str | None, permissions: dict[str, Any]) -> None:
     """Add a user, and print the token, which can't be shown again.
 
     The first user has to be an admin of all files. Everybody can go on reading and writing all files without signing in
     until you remove the user "anyone", who comes with the first one.
+
+    With --from, nothing is printed, and it is no error if the user exists with this token and these permissions.
     """
+    if certificate and file is not None:
+        raise click.UsageError("--certificate makes no token, so it can't be combined with --from")
+    chosen, has_token = _secret_in(file), not certificate and name != _ANYONE.name
     with connected(context) as client:
-        is_first = not client.users.list()
-        if is_first and b"" not in permissions["admin"]:
-            fail(as_typed(f"the first user has to be an admin of all files: bin/fs users add {name} --admin ''"))
-        token = client.users.add(name, has_token=not certificate and name != _ANYONE.name, **permissions)
-    if token:
+        try:
+            is_first = not client.users.list()
+            if is_first and b"" not in permissions["admin"]:
+                fail(as_typed(f"the first user has to be an admin of all files: bin/fs users add {name} --admin ''"))
+            token = client.users.add(name, has_token=has_token, token=chosen, **permissions)
+        except BadRequestError as error:
+            # Whoever has added the first user without signing in is denied the second time.
+            if not chosen or error.reason not in (Reason.USER_EXISTS, Reason.NO_PERMISSION):
+                raise
+            if _exists_already(context, name, chosen, permissions):
+                return
+            if error.reason is Reason.USER_EXISTS:
+                advice = as_typed("change these with bin/fs users token and bin/fs users change")
+                fail(f"{error}, with another token or other permissions: {advice}")
+            raise
+    if token and chosen is None:
         print(token)
     if is_first:
         note = (
             "everybody can still read and write all files without signing in, until you run bin/fs users remove anyone"
         )
         click.echo(as_typed(note), err=True)
+
+
+def _exists_already(context: click.Context, name: str, token: str, permissions: dict[str, Any]) -> bool:
+    """Sign in as a user, and return whether it has these permissions."""
+    options = client_options(context)._replace(auth=(name, token))
+    with suppress(DeniedError), Client(**options._asdict()) as client:
+        return any(
+            user.name == name
+            and all({*getattr(user, it)} == {*map(encode_prefix, permissions[it])} for it in ("read", "write", "admin"))
+            and user.backup == (permissions["backup"] or permissions["backup_keys"])
+            and user.backup_keys == permissions["backup_keys"]
+            and user.requests_per_second == permissions.get("requests_per_second", 0)
+            for user in client.users.list()
+        )
+    return False
+
+
+def _secret_in(file: str | None) -> str | None:
+    if file is None:
+        return None
+    try:
+        with click.open_file(file, "rb") as opened:
+            return decode_text(opened.read(_SECRET_FILE_BYTES_MAX)).strip()
+    except (OSError, UnicodeDecodeError) as error:
+        fail(f"--from: {file}: {getattr(error, 'strerror', None) or 'is not UTF-8 text'}")
 
 
 @users.command()
@@ -173,24 +232,42 @@ def change(context: click.Context, name: str, permissions: dict[str, Any]) -> No
 
 @users.command()
 @click.argument("name")
+@_KEEP_OLD
+@_FROM
 @click.pass_context
-def token(context: click.Context, name: str) -> None:
-    """Print a new token for a user. The old one stops working at once."""
+def token(context: click.Context, name: str, keep_old: int, file: str | None) -> None:
+    """Print a new token for a user. Without --keep-old, the old one stops working at once.
+
+    With --from, nothing is printed, and running the command again signs nobody out.
+    """
+    chosen = _secret_in(file)
     with connected(context) as client:
-        print(client.users.new_token(name))
+        new = client.users.new_token(name, token=chosen, keep_old_seconds=keep_old)
+    if chosen is None:
+        print(new)
 
 
 @users.command()
 @click.argument("name")
 @click.option("--none", "is_none", is_flag=True, help="Remove the key.")
+@_KEEP_OLD
+@_FROM
 @click.pass_context
-def key(context: click.Context, name: str, is_none: bool) -> None:
-    """Print a new secret key for S3. The access key is NAME, and the old secret key stops working at once."""
+def key(context: click.Context, name: str, is_none: bool, keep_old: int, file: str | None) -> None:
+    """Print a new secret key for S3. The access key is NAME. Without --keep-old, the old key stops working at once.
+
+    With --from, nothing is printed, and running the command again changes nothing.
+    """
+    if is_none and (keep_old or file is not None):
+        raise click.UsageError("--none removes the key at once, so it takes neither --keep-old nor --from")
+    chosen = _secret_in(file)
     with connected(context) as client:
         if is_none:
             client.users.remove_key(name)
-        else:
-            print(client.users.new_key(name))
+            return
+        new = client.users.new_key(name, key=chosen, keep_old_seconds=keep_old)
+    if chosen is None:
+        print(new)
 
 
 @users.command()

@@ -229,6 +229,7 @@ class FilesModel:
         """Advance the time, and let files expire. Time never goes back."""
         self.clock_us = max(self.clock_us, clock_us)
         self.leases.advance(self.clock_us)
+        self.users.advance(self.clock_us)
         for key in [*self._staged]:
             if self._staged_at_us[key] + IDLE_SECONDS * 1_000_000 <= self.clock_us:
                 del self._staged[key]
@@ -491,6 +492,8 @@ class FilesModel:
                 return self._change_folder(index, command)
             case c.SetUser():
                 return self.users.set(command.name, is_new=not command.exists, text=bytes_in(command))
+            case c.ReplaceSecret():
+                return self.users.replace_token(command.name, self.clock_us + command.keep_seconds * 1_000_000)
             case c.RemoveUser():
                 return self.users.remove(command.name)
             case c.NoteBackup():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fileserver.model.errors import Invalid, Reason
-from fileserver.model.users import ANYONE, BY_SERVER
+from fileserver.model.users import ANYONE, BY_SERVER, OLD_SECRETS_MAX
 
 
 class UsersModel:
@@ -15,10 +15,33 @@ class UsersModel:
         self._writable: dict[bytes, list[bytes]] = {}
         """The prefixes of names that each user may write."""
         self._last_credential = 0
+        self._old: dict[tuple[bytes, int], int] = {}
+        """The deadlines of replaced tokens that still work, by user and credential."""
+
+    def advance(self, clock_us: int) -> None:
+        """End the replaced tokens that are due."""
+        if self._old:
+            self._old = {key: deadline_us for key, deadline_us in self._old.items() if deadline_us > clock_us}
+
+    def replace_token(self, user: bytes, deadline_us: int) -> int | Invalid:
+        """Give a user a token that it has never had. The earlier ones work until the deadline at most."""
+        if user not in self.credentials:
+            return Invalid(Reason.NO_USER)
+        own = {key: min(it, deadline_us) for key, it in self._old.items() if key[0] == user}
+        own[user, self.credentials[user]] = deadline_us
+        self._forget_old(user)
+        self._old |= [*own.items()][-OLD_SECRETS_MAX:]
+        self._last_credential += 1
+        self.credentials[user] = self._last_credential
+        return 0
+
+    def _forget_old(self, user: bytes) -> None:
+        self._old = {key: deadline_us for key, deadline_us in self._old.items() if key[0] != user}
 
     def is_known(self, user: bytes, credential: int) -> bool:
         """Return whether a client is who it says, or says nothing."""
-        return not self.credentials or credential in (0, BY_SERVER) or self.credentials.get(user) == credential
+        is_valid = self.credentials.get(user) == credential or (user, credential) in self._old
+        return not self.credentials or credential in (0, BY_SERVER) or is_valid
 
     def may_write(self, user: bytes, credential: int, name: bytes) -> bool:
         """Return whether a client may write a file."""
@@ -45,6 +68,7 @@ class UsersModel:
         if any(word == b"token" for word, _, _ in lines):
             self._last_credential += 1
             self.credentials[user] = self._last_credential
+            self._forget_old(user)
         if any(word != b"token" for word, _, _ in lines):
             self._writable[user] = [prefix for word, _, prefix in lines if word in (b"write", b"admin")]
         return 0
@@ -54,4 +78,5 @@ class UsersModel:
         if user not in self.credentials:
             return Invalid(Reason.NO_USER)
         del self.credentials[user], self._writable[user]
+        self._forget_old(user)
         return 0

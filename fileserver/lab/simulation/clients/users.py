@@ -25,7 +25,7 @@ PATIENCE_US: Final = 5_000_000
 _TOKEN: Final = b"secret"
 _TOKEN_SETTING: Final = b"token salt " + hash_token(b"salt", _TOKEN)
 _FOR_ANYONE: Final = b"read \nwrite file-\nwrite probe-\nwrite lock-\nwrite cache-\nwrite mounted/"
-_EXPECTED_REFUSALS: Final = (Reason.NO_USER, Reason.USER_EXISTS, Reason.NO_ADMIN)
+_EXPECTED_REFUSALS: Final = (Reason.NO_USER, Reason.USER_EXISTS, Reason.NO_ADMIN, Reason.NEEDS_UPGRADE, Reason.UPGRADING)
 _PERMISSIONS: Final = (b"write own-", b"write own-1", b"write file-", b"read own-")
 _QUOTAS: Final = ((30, 0, b"own-"), (0, 2, b"own-"), (0, 0, b"own-"), (60, 3, b"file-1"), (0, 0, b"file-1"))
 """The most bytes and files for a prefix, 0 for any number."""
@@ -159,12 +159,20 @@ class Operator(ConnectedClient):
                 _set(b"add-user", user, permission + b"\n" + _TOKEN_SETTING),
                 _set(b"change-user", user, permission),
                 _set(b"change-user", user, permission),
-                _set(b"change-user", user, _TOKEN_SETTING),
+                self._new_token(user),
                 b"remove-user %b\r\n" % user,
                 b"set-quota %d %d %b\r\n" % self._any_quota(),
                 b"set-quota %d %d %b\r\n" % self._any_quota(),
             )
         )
+
+    def _new_token(self, user: bytes) -> bytes:
+        """Replace a token, often with an overlap. With a new salt, the store takes the same token for another one."""
+        if self._number % 2:
+            return _set(b"change-user", user, _TOKEN_SETTING)
+        salt = b"%b%d" % (self._name, self._number)
+        secret = b"%b %b" % (salt, hash_token(salt, _TOKEN))
+        return b"replace-secret %b 0 %d %d\r\n%b\r\n" % (user, 1 + self._number % 5, len(secret), secret)
 
     def _any_quota(self) -> tuple[int, int, bytes]:
         """Draw a quota. Only `check_quotas` knows what ranges of large files and undo records count."""

@@ -73,6 +73,6 @@ def classify(service: Service, caller: Caller, change: Change) -> Verdict:
     is_token = (
         user == OPERATOR
         or access.is_operator_token(match[1])
-        or any(each.accepts(match[1]) for each in users.by_name.values())
+        or any(each.credential_of(match[1]) for each in users.by_name.values())
     )
     return Verdict.REFUSE if is_token else Verdict.STORE

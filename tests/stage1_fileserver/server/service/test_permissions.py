@@ -138,6 +138,7 @@ FILE_CHANGES = {
     b"rename-all-new": b"rename-all-new conf/ new/",
     b"delete-all": b"delete-all conf/",
     b"set-key": b"set-key root 0\r\n\r\n",
+    b"replace-secret": b"replace-secret root 1 5 16\r\n0123456789abcdef\r\n",
     b"check-some": b"check-some other",
     b"check-none": b"check-none others",
     b"upload-begin": b"upload-begin other id",
@@ -503,4 +504,15 @@ def test_the_admin_of_a_folder_neither_makes_nor_takes_over_a_backup_user(root: 
 def test_released_clients_can_list_a_backup_user(root: Client) -> None:
     job = backup_user(root)
     assert ask(job, b"users") == b"USERS 10\r\njob token\n\r\n"
-    assert ask(job, b"users 1") == b"USERS 21\r\njob backup\njob token\n\r\n"
+    assert ask(job, b"users 1") == b"USERS 35\r\njob backup\njob token\njob salt salt\n\r\n"
+
+
+# Replaced tokens
+
+
+def test_a_client_whose_token_was_replaced_is_told_so(anna: Client, root: Client) -> None:
+    assert ask(anna, b"write other 1\r\nx\r\n") == DENIED
+    assert ask(root, user(b"change-user", b"anna")) == OK
+    for request in (b"read conf/a", b"list conf/", b"write conf/b/c 1\r\nx\r\n"):
+        assert ask(anna, request) == WRONG_TOKEN
+    assert ask(anna, b"begin\r\ndelete conf/b/c\r\ncommit\r\n").endswith(WRONG_TOKEN[:-2] + b" conf/b/c\r\n")
