@@ -95,6 +95,9 @@ def state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Keep the clusters of the tests out of the user's own state, where ``bin/fs`` would find them, and vice versa."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        patch.setenv(
+            "XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config"))
+        )  # The user's login is for a real cluster.
         patch.setenv("QUINTET_DIR", str(tmp_path_factory.mktemp("no-service")))
         yield
 

@@ -43,7 +43,7 @@ from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client.local_file import Readable
 from fileserver.client.options import variable_for
 from fileserver.config import Address
-from fileserver.local_cluster.registry import default_servers
+from fileserver.local_cluster.registry import default_servers, login_path
 from raftnode.network.tls.files import TlsFiles
 
 SECTIONS: Final = {
@@ -51,7 +51,7 @@ SECTIONS: Final = {
     "Single files, for scripts": ("read", "write", "append", "cas", "delete", "touch", "stat", "list", "lock"),
     "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
-    "Users and security": ("users", "quota", "certificates"),
+    "Users and security": ("login", "logout", "users", "quota", "certificates"),
     "The cluster": ("status", "health", "top", "members", "leader", "verify", "stop"),
     "The shell": ("completion",),
 }
@@ -76,6 +76,7 @@ MODULES: Final = {
     "files.sync": ("get", "put"),
     "files.usage": ("du",),
     "lock": ("lock",),
+    "login": ("login", "logout"),
     "mount": ("mount",),
 }
 """Where in :mod:`fileserver.cli.fs_commands` the commands are that this module doesn't define."""
@@ -137,8 +138,8 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     default=default_servers,
     metavar="HOST[:PORT],...",
     help="Servers to try in this order, separated by commas or spaces; PORT is 8080 if left out. Default: the "
-    "environment variable QUINTET_SERVERS, or else the cluster that has a server on this machine. QUINTET_DIR names "
-    "the directory of a server that isn't found.",
+    "environment variable QUINTET_SERVERS, or else those that login has stored, or else the cluster that has a server "
+    "on this machine. QUINTET_DIR names the directory of a server that isn't found.",
 )
 @click.option(
     "--timeout",
@@ -181,6 +182,11 @@ def main(
         raise click.UsageError("--key needs --cert")
     tls = TlsFiles(cert, key, ca) if ca or cert else None
     context.obj = {"servers": servers, "timeout": timeout, "tls": tls, "user": user or None, "token_file": token_file}
+    needs_login = context.invoked_subcommand not in (*MODULES["login"], *MODULES["completion"], "certificates")
+    if needs_login and os.path.exists(login_path()):
+        from fileserver.cli.fs_commands.stored_login import apply_login  # noqa: PLC0415 - it takes time
+
+        apply_login(context)
 
 
 NAME = click.argument("name", shell_complete=complete_name)

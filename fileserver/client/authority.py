@@ -19,11 +19,19 @@ def fingerprint(der: bytes) -> str:
 
 def fetch_authority(host: str, port: int, timeout: float) -> bytes:
     """Return the last certificate of a server's chain, unverified and in DER. Raises OSError."""
+    return fetch_chain(host, port, timeout)[-1]
+
+
+def fetch_chain(host: str, port: int, timeout: float) -> list[bytes]:
+    """Return the certificates that a server sends, its own first. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    with socket.create_connection((host, port), timeout) as plain, context.wrap_socket(plain) as encrypted:
+    with (
+        socket.create_connection((host, port), timeout) as plain,
+        context.wrap_socket(plain, server_hostname=host) as encrypted,
+    ):
         connection: Any = encrypted
         # The public method came with Python 3.13.
         chain = connection._sslobj.get_unverified_chain()  # noqa: SLF001
-    return ssl.PEM_cert_to_DER_cert(chain[-1].public_bytes())
+    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]

@@ -86,6 +86,17 @@ def running_servers() -> tuple[Address, ...]:
     return ()
 
 
+def is_directory_named() -> bool:
+    """Return whether ``QUINTET_DIR`` leads to a server."""
+    return bool(os.environ.get(DIRECTORY_VARIABLE)) and any(True for _ in _services())
+
+
+def login_path() -> Path:
+    """Return where ``bin/fs login`` stores its file, which takes precedence over the clusters on this machine."""
+    directory = os.environ.get("XDG_CONFIG_HOME", "")
+    return Path(directory if os.path.isabs(directory) else os.path.expanduser("~/.config"), "quintet", "login.json")
+
+
 def tls_of(servers: Iterable[Address]) -> TlsFiles | None:
     """Return the files that a client of these servers needs, if their cluster runs on this machine and uses TLS."""
     named = {*servers}

@@ -157,7 +157,8 @@ class _Supervisor:
     def _client_command(self) -> str:
         """Return the command that connects to this cluster."""
         command = [program("fs")]
-        if "QUINTET_SERVERS" in os.environ or registry.default_servers() != self._cluster.addresses:
+        has_other_default = "QUINTET_SERVERS" in os.environ or os.path.exists(registry.login_path())
+        if has_other_default or registry.default_servers() != self._cluster.addresses:
             command += ["--servers", ",".join(map(str, self._cluster.addresses))]
         return shlex.join(command)
 

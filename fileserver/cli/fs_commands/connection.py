@@ -34,7 +34,13 @@ def connected(context: click.Context) -> Iterator[Client]:
     """Connect to the servers from the command line; end the program with one line and an exit status on an error."""
     options = client_options(context)
     with explained_errors(), Client(**options._asdict()) as client:
-        yield client
+        try:
+            yield client
+        finally:
+            if "login" in context.obj:
+                from fileserver.cli.fs_commands.stored_login import note_members  # noqa: PLC0415 - it takes time
+
+                note_members(context, client.session.servers.members)
 
 
 def client_options(context: click.Context) -> Options:
@@ -67,7 +73,7 @@ def auth_for(context: click.Context) -> Auth | None:
         context.obj["servers"] = _local(context.obj["servers"]) or context.obj["servers"]
         return _as_operator
     if "token" not in context.obj:
-        context.obj["token"] = _token(user, context.obj["token_file"])
+        context.obj["token"] = ask_for_token(user, context.obj["token_file"])
     return user, context.obj["token"]
 
 
@@ -112,7 +118,7 @@ def _as_operator(server: Address) -> tuple[str, str]:
     return credentials
 
 
-def _token(user: str, file: str | None) -> str:
+def ask_for_token(user: str, file: str | None) -> str:
     """Return the token from a file, the environment or the terminal. The command line would show it to everybody."""
     try:
         if (token := read_token(file)) is not None:

@@ -50,6 +50,11 @@ class Servers:
         self._failed_at: Final[dict[Address, float]] = {}
         """When a server failed last, by its address as the user has given it, and by its IP address."""
 
+    @property
+    def members(self) -> frozenset[Address]:
+        """The members according to the latest status; empty if there was none."""
+        return self._members
+
     async def connect(self, server: Address | None, until: float) -> Connection:
         """Connect to a server, or else to the next one, and sign in. Raises AttemptError, DeniedError."""
         server = server or self._next()

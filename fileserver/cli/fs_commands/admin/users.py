@@ -18,6 +18,7 @@ from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import administrator, client_options, connected
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import shown
+from fileserver.cli.fs_commands.stored_login import note_token
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
@@ -243,6 +244,7 @@ def token(context: click.Context, name: str, keep_old: int, file: str | None) ->
     chosen = _secret_in(file)
     with connected(context) as client:
         new = client.users.new_token(name, token=chosen, keep_old_seconds=keep_old)
+    note_token(context, name, new)
     if chosen is None:
         print(new)
 

@@ -25,7 +25,13 @@ PATIENCE_US: Final = 5_000_000
 _TOKEN: Final = b"secret"
 _TOKEN_SETTING: Final = b"token salt " + hash_token(b"salt", _TOKEN)
 _FOR_ANYONE: Final = b"read \nwrite file-\nwrite probe-\nwrite lock-\nwrite cache-\nwrite mounted/"
-_EXPECTED_REFUSALS: Final = (Reason.NO_USER, Reason.USER_EXISTS, Reason.NO_ADMIN, Reason.NEEDS_UPGRADE, Reason.UPGRADING)
+_EXPECTED_REFUSALS: Final = (
+    Reason.NO_USER,
+    Reason.USER_EXISTS,
+    Reason.NO_ADMIN,
+    Reason.NEEDS_UPGRADE,
+    Reason.UPGRADING,
+)
 _PERMISSIONS: Final = (b"write own-", b"write own-1", b"write file-", b"read own-")
 _QUOTAS: Final = ((30, 0, b"own-"), (0, 2, b"own-"), (0, 0, b"own-"), (60, 3, b"file-1"), (0, 0, b"file-1"))
 """The most bytes and files for a prefix, 0 for any number."""

@@ -1,0 +1,109 @@
+"""The file in which ``bin/fs login`` keeps a cluster's servers, its authority, a user and a token.
+
+``bin/fs`` reads it at each start if it exists, so this module imports little.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection
+from hashlib import sha256
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from fileserver.config import Address
+from fileserver.config.addresses import ALL_INTERFACES, is_loopback
+from fileserver.local_cluster.registry import login_path
+from raftnode.network.tls.files import TlsFiles
+
+_AUTHORITIES: Final = "authority-*.pem"
+
+
+class Login(NamedTuple):
+    """What later commands use instead of options."""
+
+    named: tuple[Address, ...]
+    """The addresses from the command line, except those of members that have left."""
+    members: tuple[Address, ...] = ()
+    tls: TlsFiles | None = None
+    user: str | None = None
+    token: str | None = None
+
+    @property
+    def servers(self) -> tuple[Address, ...]:
+        """All addresses that may get the token."""
+        return tuple(dict.fromkeys((*self.named, *self.members)))
+
+    def with_members(self, members: Collection[Address]) -> Login:
+        """Return the login with the members that a status lists.
+
+        Only a cluster on this machine can have members on loopback. For another, such addresses lead to strangers.
+        """
+        is_local = any(is_loopback(each.host) for each in self.servers)
+        usable = {it for it in members if it.host not in ALL_INTERFACES and (is_local or not is_loopback(it.host))}
+        if not usable:
+            return self
+        named = tuple(each for each in self.named if each in usable or each not in self.members)
+        return self._replace(named=named, members=tuple(sorted(usable, key=str)))
+
+
+def load() -> Login | None:
+    """Return the stored login, if there is one. Raises ValueError if it can't be read."""
+    path = login_path()
+    if not os.path.exists(path):
+        return None
+    try:
+        stored = json.loads(path.read_bytes())
+        named, members = (tuple(map(Address.parse, stored[key])) for key in ("servers", "members"))
+        # The authority is relative to the file, so that both can be copied to another home directory.
+        tls = stored["tls"] and TlsFiles(*(each and path.parent / each for each in stored["tls"]))
+        login = Login(named, members, tls, stored["user"], stored["token"])
+    except OSError as error:
+        raise ValueError(f"{path}: {error.strerror}") from error
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise ValueError(f"{path} is damaged") from error
+    if not login.servers or {type(login.user), type(login.token)} not in ({str}, {type(None)}):
+        raise ValueError(f"{path} is damaged")
+    return login
+
+
+def save(login: Login, authority: str | None = None) -> None:
+    """Replace the stored login at one instant. ``authority`` is the text for its ``tls.ca``. Raises OSError."""
+    path, tls = login_path(), login.tls
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    ca = tls and tls.ca and tls.ca.name
+    if authority is not None:
+        # With a name of its own, the new authority is never used together with the earlier login's token.
+        ca = _AUTHORITIES.replace("*", sha256(authority.encode()).hexdigest()[:16])
+        _write(path.with_name(ca), authority)
+    stored = {
+        "servers": [*map(str, login.named)],
+        "members": [*map(str, login.members)],
+        "tls": tls and [*(each and os.path.abspath(each) for each in (tls.cert, tls.key)), ca],
+        "user": login.user,
+        "token": login.token,
+    }
+    _write(path, json.dumps(stored, indent=1) + "\n")
+
+
+def remove() -> bool:
+    """Remove the stored login, even a damaged one, and all authorities. Return whether it existed. Raises OSError."""
+    path = login_path()
+    existed = os.path.lexists(path)
+    for each in (path, *path.parent.glob(f"{path.name}.*.part"), *path.parent.glob(_AUTHORITIES)):
+        each.unlink(missing_ok=True)
+    return existed
+
+
+def _write(path: Path, text: str) -> None:
+    """Replace a file by one that only its owner could ever read."""
+    temporary = path.with_name(f"{path.name}.{os.urandom(4).hex()}.part")
+    try:
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="ascii") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)

@@ -1,0 +1,123 @@
+"""``bin/fs login`` without TLS: what is stored, and when it is used."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from fileserver.client import Client
+from fileserver.config import Address
+from fileserver.local_cluster import login_file
+from fileserver.local_cluster.login_file import Login
+from fileserver.local_cluster.registry import login_path
+from tests.support.programs import Run, invoke, one_line
+from tests.support.standalone import standalone_server
+
+
+@pytest.fixture(autouse=True)
+def stored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Where the login will be."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    return tmp_path / "config" / "quintet" / "login.json"
+
+
+@pytest.fixture
+def anna(alone: Address, tmp_path: Path) -> Iterator[Path]:
+    """A file with the token of anna, who is logged in, and is the admin of ``a/``."""
+    with Client([alone]) as client:
+        root = client.users.add("root", admin=[""])
+    with Client([alone], auth=("root", root)) as client:
+        client.users.remove("anyone")
+        (tmp_path / "root").write_text(root)
+        (tmp_path / "anna").write_text(client.users.add("anna", admin=["a/"]))
+        umask = os.umask(0)
+        done = invoke("fs", "login", str(alone), "--user", "anna", "--token-file", tmp_path / "anna")
+        os.umask(umask)
+        assert (done.stdout.decode(), done.stderr) == (f"logged in to {alone} as anna\n", b"")
+        yield tmp_path / "anna"
+        client.users.remove_all()
+
+
+def test_the_suite_has_its_own_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.undo()
+    assert login_path() != Path.home() / ".config" / "quintet" / "login.json"
+    assert login_file.load() is None
+
+
+def test_commands_need_no_options_until_the_logout(fs: Run, anna: Path, stored: Path) -> None:
+    assert [each.stat().st_mode & 0o777 for each in (stored.parent, *stored.parent.iterdir())] == [0o700, 0o600]
+    assert invoke("fs", "write", "a/1", "x").returncode == 0
+    assert fs("read", "a/1").stdout == b"x"
+    assert invoke("fs", "complete", "fs read a/").stdout == b"words\na/1\n"
+    assert invoke("fs", "logout").stdout == b"logged out\n"
+    assert not [*stored.parent.iterdir()]
+    assert fs("read", "a/1").returncode == 2
+    assert invoke("fs", "logout").stdout == b"there is no stored login\n"
+
+
+def test_options_and_variables_take_precedence(anna: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert invoke("fs", "write", "b", "x").returncode == 2
+    assert invoke("fs", "--user", "root", "--token-file", anna.with_name("root"), "write", "b", "x").returncode == 0
+    assert "the token of root is missing" in one_line(invoke("fs", "--user", "root", "read", "b"))
+    monkeypatch.setenv("QUINTET_TOKEN", "two words")
+    assert "white space" in one_line(invoke("fs", "list"))
+
+
+def test_other_servers_never_get_the_token(alone: Address, anna: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with standalone_server() as other:
+        with Client([other]) as client:
+            client.users.add("anna", admin=[""], token=anna.read_text())
+        for servers in (f"{other}", f"{other},{alone}"):
+            assert "needs a permission" in one_line(invoke("fs", "--servers", servers, "users"))
+        monkeypatch.setenv("QUINTET_SERVERS", str(other))
+        assert "the token of anna is missing" in one_line(invoke("fs", "--user", "anna", "users"))
+
+
+def test_a_failed_login_leaves_the_earlier_one(alone: Address, anna: Path, stored: Path) -> None:
+    before = stored.read_bytes()
+    for arguments, why in (
+        (("--user", "root", "--token-file", anna), "the token is wrong"),
+        (("--user", "anna"), "the token of anna is missing"),
+        (("--user", "operator"), "log in as a user"),
+        (("--user", "anna", "--token-file", anna, "--fingerprint", "0" * 64), "doesn't use TLS"),
+        (("--fingerprint", "sha256:12"), "64 hexadecimal digits"),
+    ):
+        done = invoke("fs", "login", str(alone), *arguments)
+        assert (done.returncode, why in done.stderr.decode()) == (2, True), done.stderr
+    assert stored.read_bytes() == before
+
+
+def test_a_new_login_replaces_everything(fs: Run, anna: Path, stored: Path) -> None:
+    stored.chmod(0o644)
+    assert fs("--user", "root", "--token-file", anna.with_name("root"), "login").returncode == 0
+    assert anna.read_text() not in stored.read_text()
+    assert stored.stat().st_mode & 0o777 == 0o600
+
+
+def test_replacing_the_own_token_updates_the_login(anna: Path, stored: Path) -> None:
+    token = invoke("fs", "users", "token", "anna").stdout.decode().strip()
+    assert json.loads(stored.read_text())["token"] == token
+    assert invoke("fs", "write", "a/1", "x").returncode == 0
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"servers": [], "members": [], "tls": null, "user": "a", "token": 1}'])
+def test_a_damaged_login_is_reported_and_can_be_removed(fs: Run, stored: Path, text: str) -> None:
+    stored.parent.mkdir(parents=True)
+    stored.write_text(text)
+    assert one_line(invoke("fs", "list")) == f"{stored} is damaged: run bin/fs login again, or bin/fs logout"
+    assert fs("list").returncode == 0
+    assert invoke("fs", "logout").stdout == b"logged out\n"
+
+
+def test_members_that_have_left_or_lead_elsewhere_are_not_stored() -> None:
+    proxy, one, two, local, any_host = (
+        Address(host, 8080) for host in ("proxy.test", "one.test", "two.test", "127.0.0.1", "0.0.0.0")
+    )
+    login = Login((proxy, one)).with_members([one, local, any_host])
+    assert login.servers == (proxy, one)
+    assert login.with_members([]) == login
+    assert login.with_members([two]).servers == (proxy, two)
