@@ -316,14 +316,14 @@ class _RandomProcess(CheckedProcess):
         with suppress(OSError):
             await self._rng.choices(activities, self.mount.environment.load.mount_weights)[0]()
 
-    async def _use_caches(self) -> None:
+    async def _use_caches(self, shared: bytes = DATA) -> None:
         """Read and list, as the programs on a mount with ``--cached`` mostly do."""
         if self.mount.is_cached:
             rng = self._rng
             with suppress(OSError):
                 await self.list_directory(rng.choice((b"", self._old_path(S_IFDIR))))
             with suppress(OSError):
-                path = rng.choice((DATA, LOG, self._old_path(S_IFREG), self._new_path(S_IFREG)))
+                path = rng.choice((shared, LOG, self._old_path(S_IFREG), self._new_path(S_IFREG)))
                 async with self.open(path, os.O_RDONLY) as file:
                     await self.read(file)
 
@@ -403,7 +403,7 @@ class _RandomProcess(CheckedProcess):
                     lock = lock._replace(is_flock=False, start=start, last=rng.randrange(start, 2 * CELLS))
                 async with self.lock(other if lock.is_flock else data, lock, rng.choice((0, 2, 15))) as since:
                     data.since = max(data.since, since)
-                    await self._use_caches()
+                    await self._use_caches(DATA if lock.is_flock else LOG)  # Closing DATA would end an fcntl lock.
                     await self.read(data)
                     await self._use(data, may_write=lock.is_exclusive)
                     if lock.is_exclusive and rng.random() < 0.06:  # This write is still unsaved when the lease ends.
