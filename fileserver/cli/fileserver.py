@@ -191,7 +191,9 @@ def load_or_fail(config_file: Path, server_id: int, directory: Path) -> ClusterC
         if directory.is_dir():
             with (
                 suppress(OSError),
-                server_log.configure(directory / server_log.LOG_NAME, to_stderr=False, context={"server": server_id}),
+                server_log.configure(
+                    directory / server_log.LOG_NAME, to_stderr=False, context={"server": server_id}, bytes_max=0
+                ),
             ):
                 log.error("can't serve", extra={"why": str(error)})
         fail(str(error))
@@ -250,7 +252,10 @@ def run_member(
         with (
             pidfile.held(directory / "pid"),
             server_log.configure(
-                directory / server_log.LOG_NAME, to_stderr=log_to_stderr, context={"server": server_id}
+                directory / server_log.LOG_NAME,
+                to_stderr=log_to_stderr,
+                context={"server": server_id},
+                bytes_max=config.log_file_bytes,
             ),
             shutdown.handled_signals() as stopped,
         ):

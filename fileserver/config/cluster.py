@@ -17,6 +17,8 @@ from fileserver.config.tls import TlsConfig, key_of, tls_of
 from raftnode.network.tls.files import TlsFiles
 
 DEFAULT_CLUSTER_NAME = "quintet"
+SLOW_REQUEST_US = 1_000_000
+LOG_FILE_BYTES = 16 << 20
 CERTIFICATE_LIFETIME_SECONDS = 90 * 86400
 CERTIFICATE_LIFETIME_SECONDS_MIN = 20
 """A server needs a few seconds to notice its new certificate, before the old one expires."""
@@ -60,6 +62,12 @@ class ClusterConfig:
     """An older last backup is reported as a problem; 0 means never."""
     metric_names: bool = False
     """Whether the metrics, which everybody can read, name users and the prefixes of quotas and rules."""
+    access_log: bool = attrs.field(default=False, kw_only=True)
+    """Whether the servers record every request."""
+    slow_request_us: int = attrs.field(default=SLOW_REQUEST_US, kw_only=True)
+    """Record requests that wait at least this long; 0 means never."""
+    log_file_bytes: int = attrs.field(default=LOG_FILE_BYTES, kw_only=True)
+    """The size at which a server's logs of events and requests rotate; 0 means never."""
     connections_per_address: int = 0
     """How many client connections each server accepts from one other machine; 0 for any number."""
     http_hosts: tuple[str, ...] = ()
@@ -146,6 +154,9 @@ class ClusterConfig:
             **({} if self.content_memory_bytes is None else {"content_memory_bytes": self.content_memory_bytes}),
             **({} if (age := self.backup_age_max_seconds) == BACKUP_AGE_MAX_SECONDS else {"backup_age_max": age}),
             **({"metric_names": True} if self.metric_names else {}),  # Release 0.4.0 refuses the key.
+            **({"access_log": True} if self.access_log else {}),
+            **({} if self.slow_request_us == SLOW_REQUEST_US else {"slow_request": self.slow_request_us / 1_000_000}),
+            **({} if self.log_file_bytes == LOG_FILE_BYTES else {"log_file_bytes": self.log_file_bytes}),
             **({"tls": self.tls} if self.tls else {}),
             **({"wants_vote": True} if self.wants_vote else {}),
             **({"replaces": self.replaces} if self.replaces else {}),

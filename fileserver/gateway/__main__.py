@@ -9,6 +9,7 @@ import signal
 import socket
 import stat
 import sys
+from pathlib import Path
 from typing import Final
 
 from fileserver.config import ConfigError
@@ -19,12 +20,14 @@ _PR_SET_PDEATHSIG: Final = 1
 
 def main() -> None:
     """Serve until the server process ends or sends SIGTERM."""
-    if len(sys.argv) != 2 or not stat.S_ISSOCK(os.fstat(0).st_mode):
+    if len(sys.argv) not in (2, 4) or not stat.S_ISSOCK(os.fstat(0).st_mode):
         sys.exit("bin/fileserver starts this process when its HTTP or S3 port is used")
     _end_with_parent()
     heap.reuse_buffers()
     server_id = int(sys.argv[1])
-    with server_log.configure(None, to_stderr=True, context={"server": server_id, "process": "web"}):
+    file, bytes_max = (Path(sys.argv[2]), int(sys.argv[3])) if sys.argv[2:] else (None, 0)
+    context = {"server": server_id, "process": "web"}
+    with server_log.configure(file, to_stderr=file is None, context=context, bytes_max=bytes_max):
         logging.getLogger().setLevel(logging.WARNING)  # The server process logs renewed certificates itself.
         try:
             import uvloop  # noqa: PLC0415 - a missing library gets one line in the log

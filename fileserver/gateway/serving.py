@@ -7,7 +7,7 @@ import json
 import os
 import signal
 import socket
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,6 +27,7 @@ from fileserver.gateway.s3.app import S3Api, s3_upstreams
 from fileserver.host.exposition import text_of
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import Origins
+from fileserver.host.request_log import request_log
 from fileserver.host.shared_number import SharedNumber
 
 HEARTBEAT_SECONDS: Final = 0.5
@@ -60,7 +61,8 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         config, server_id, upstreams, guard, probes.answer, encryption.dialling("client") if encryption else None
     )
     limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
-    ledger = Ledger(partial(_report, writer))
+    logs = ExitStack()
+    ledger = Ledger(partial(_report, writer), logs.enter_context(request_log(Path(blobs).parent, config)))
     http_port = Port(rest, limits, metrics.http, tls.get("http"), ledger)
     s3 = S3Api(config, s3_upstreams(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
     s3_port = Port(s3, limits, metrics.s3, tls.get("s3"), ledger)
@@ -84,6 +86,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     )
     for task in tasks:
         task.cancel()
+    logs.close()
 
 
 def _report(writer: asyncio.StreamWriter, line: bytes) -> None:

@@ -5,14 +5,22 @@ from __future__ import annotations
 import os
 import select
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from threading import Condition, Thread
 from typing import Final
+
+from fileserver.host.log_file import LogFile
 
 LINES_MAX: Final = 10_000
 """Most lines to keep while none can be written."""
 LAST_LINES_SECONDS: Final = 1.0
 """How long to wait at the end for lines that haven't been written yet."""
+_LINES_AT_ONCE: Final = 200
+
+
+def _lost_note(count: int) -> str:
+    return f'level=warning event="lines of this log were lost" count={count}'
 
 
 class LineWriter:
@@ -22,9 +30,15 @@ class LineWriter:
     Lines that can't be written are dropped. Their number is written once it is possible again.
     """
 
-    def __init__(self, descriptor: int, *, errors: str = "backslashreplace") -> None:
-        """Write to a file descriptor, which can be closed later. ``errors`` says how to encode what isn't UTF-8."""
-        self._descriptor = os.dup(descriptor)
+    def __init__(
+        self, target: int | LogFile, *, errors: str = "backslashreplace", lost_note: Callable[[int], str] = _lost_note
+    ) -> None:
+        """Take over a log file, or write to a file descriptor, which can be closed later.
+
+        ``errors`` says how to encode what isn't UTF-8. ``lost_note`` makes the line about dropped lines.
+        """
+        self._target: Final = os.dup(target) if isinstance(target, int) else target
+        self._lost_note: Final = lost_note
         self._errors = errors
         self._changed = Condition()
         self._waiting: deque[str] = deque()
@@ -52,20 +66,27 @@ class LineWriter:
                 self._lost += 1
 
     def _write_lines(self) -> None:
+        target = self._target
+        count_max = 1 if isinstance(target, int) else _LINES_AT_ONCE  # A pipe keeps only short writes in one piece.
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._waiting or self._is_ending)
                 if not self._waiting:
                     break
-                line, lost = self._waiting.popleft(), self._lost
-            note = f'level=warning event="lines of this log were lost" count={lost}\n' if lost else ""
+                lines, lost = [self._waiting.popleft() for _ in range(min(len(self._waiting), count_max))], self._lost
+            text = "".join(f"{line}\n" for line in ([self._lost_note(lost), *lines] if lost else lines))
             is_written = False
             with suppress(OSError):
-                _write_all(self._descriptor, f"{note}{line}\n".encode("utf-8", self._errors))
+                _write_all(
+                    target if isinstance(target, int) else target.descriptor(), text.encode("utf-8", self._errors)
+                )
                 is_written = True
             with self._changed:
-                self._lost += -lost if is_written else 1
-        os.close(self._descriptor)
+                self._lost += -lost if is_written else len(lines)
+        if isinstance(target, int):
+            os.close(target)
+        else:
+            target.close()
 
 
 def _write_all(descriptor: int, data: bytes) -> None:

@@ -13,7 +13,6 @@ Uncaught exceptions are logged as well, whichever thread they end.
 from __future__ import annotations
 
 import logging
-import os
 import sys
 import threading
 import time
@@ -23,7 +22,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+from fileserver.config.cluster import LOG_FILE_BYTES
 from fileserver.host.line_writer import LineWriter
+from fileserver.host.log_file import LogFile
 
 LOG_NAME = "server.log"
 """The name of the log among a server's files."""
@@ -96,28 +97,32 @@ def _quoted(value: object) -> str:
     needs_quotes = any(character in text for character in ' ="')
     if needs_quotes:
         text = text.replace("\\", "\\\\").replace('"', '\\"')
-    text = text.replace("\n", "\\n")
+    if not text.isprintable():  # A terminal would obey these characters.
+        text = "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
     return f'"{text}"' if needs_quotes else text
 
 
 @contextmanager
-def configure(file: Path | None, *, to_stderr: bool, context: Mapping[str, object]) -> Iterator[None]:
+def configure(
+    file: Path | None, *, to_stderr: bool, context: Mapping[str, object], bytes_max: int = LOG_FILE_BYTES
+) -> Iterator[None]:
     """Write the log to a file, to standard error, or to both, during a ``with`` block.
 
     Args:
         file: the file to append to, or None.
         to_stderr: whether to write to standard error.
         context: fields for every line, such as the server's id.
+        bytes_max: the size at which the file rotates; 0 for never.
 
     Raises:
         OSError: the file can't be opened.
     """
     with ExitStack() as stack:
-        descriptors = [_STANDARD_ERROR] if to_stderr else []
+        targets: list[int | LogFile] = [_STANDARD_ERROR] if to_stderr else []
         if file is not None:
-            descriptors.append(os.open(file, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600))
-            stack.callback(os.close, descriptors[-1])
-        handler = _Handler([stack.enter_context(LineWriter(each)) for each in descriptors], context)
+            targets.append(log_file := LogFile(file, bytes_max))
+            log_file.open()
+        handler = _Handler([stack.enter_context(LineWriter(each)) for each in targets], context)
         log = logging.getLogger()
         stack.callback(log.setLevel, log.level)
         log.setLevel(logging.INFO)

@@ -19,6 +19,7 @@ import trio
 from fileserver.build import build_id
 from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
 from fileserver.host.ports import listen
+from fileserver.host.request_log import request_log
 from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.host.tls import Encryption
 from fileserver.model.errors import Error
@@ -131,7 +132,7 @@ async def serve(
         )
         store, storage, node = await recover(config, server_id, directory, make_node)
         stack.callback(storage.close)
-        record = stack.enter_context(audit_log(directory)) if config.audit_log else None
+        record = stack.enter_context(audit_log(directory, config.log_file_bytes)) if config.audit_log else None
         await trio.to_thread.run_sync(opened)
         access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
@@ -148,6 +149,7 @@ async def serve(
             work_us=processor_us,
             free_bytes=lambda: backend.memory.free_bytes,
             admit=admit,
+            log=stack.enter_context(request_log(directory, config)),
         )
         listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 

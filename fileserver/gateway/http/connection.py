@@ -29,8 +29,10 @@ from fileserver.host.http_parser import Body, Head, RequestParser
 from fileserver.host.listeners import other_machine
 from fileserver.host.probes import NEEDS_HTTPS
 from fileserver.host.problems import Problem
+from fileserver.host.request_log import Entry
 from fileserver.host.responses import WITHOUT_BODY, head_of, length_of
 from fileserver.host.tls_acceptor import user_of
+from fileserver.host.traffic import Who
 
 _BUFFER_BYTES: Final = 512 * 1024
 """Stop reading while the API hasn't taken this much of a body."""
@@ -101,7 +103,8 @@ class Connection(asyncio.Protocol):
         self._is_last = False  # Close after the current response.
         self._is_reading = self._is_writable = True
         self._request: Request | None = None  # While it is being answered.
-        self._uncounted_bytes = self._uncounted_requests = 0
+        self._uncounted_bytes = self._uncounted_requests = self._request_bytes = 0
+        self._body_us = 0  # How long the API has waited for the client during this request.
 
     # Called by the transport
 
@@ -187,7 +190,16 @@ class Connection(asyncio.Protocol):
         shared = self._shared
         who = user, "", self._client.address, shared.counts.label
         shared.ledger.add(who, self._uncounted_requests, self._uncounted_bytes, status in REFUSALS)
+        self._request_bytes += self._uncounted_bytes
         self._uncounted_bytes = self._uncounted_requests = 0
+
+    def _log(self, request: Request, status: int, waited_us: int) -> None:
+        """Leave out the query and the headers, which may have signatures, tokens and values."""
+        who = Who(request.user(), "", request.address, self._shared.counts.label)
+        is_delayed = status == HTTPStatus.UNAUTHORIZED
+        self._shared.ledger.log.write(
+            Entry(who, request.method, request.resource, str(int(status)), self._request_bytes, waited_us, is_delayed)
+        )
 
     def _end_silence(self) -> None:
         if self._state is _State.CLOSING:
@@ -264,11 +276,13 @@ class Connection(asyncio.Protocol):
                 return b""
             if self._parser.failure or self._has_eof:
                 raise self._parser.failure or IncompleteBody
-            self._deadline = monotonic() + self._shared.limits.body_seconds
+            began = monotonic()
+            self._deadline = began + self._shared.limits.body_seconds
             try:
                 await self._change()
             finally:
                 self._deadline = math.inf
+                self._body_us += int((monotonic() - began) * 1e6)
         data = body.pieces.pop(0)
         body.size_bytes -= len(data)
         if not self._is_reading:
@@ -315,7 +329,7 @@ class Connection(asyncio.Protocol):
                 elif parser.failure:
                     self._is_last = True
                     response = shared.api.error_response(parser.failure, None)
-                    shared.counts.add("other", response.status, monotonic_ns())
+                    shared.counts.add("other", response.status, 0)
                     content = b"" if parser.is_head_request else cast("bytes", response.body)
                     self._write(head_of(response, ["Connection: close"]) + content)
                     self._uncounted_requests = 1
@@ -378,7 +392,8 @@ class Connection(asyncio.Protocol):
         )
         self._state, self._deadline = _State.ANSWERING, math.inf
         shared.counts.active += 1
-        self._request, self._uncounted_requests, status = request, 1, 0
+        self._request, self._uncounted_requests, self._request_bytes = request, 1, 0
+        status = waited_us = self._body_us = 0
         try:
             try:
                 if not self._is_admitted:
@@ -390,12 +405,16 @@ class Connection(asyncio.Protocol):
                     self._count_unread(request, len(response.body))
             except Exception as error:  # noqa: BLE001 - the API knows what to say
                 response = shared.api.error_response(error, request)
-            shared.counts.add(method, status := response.status, began_ns)
+            status, waited_us = response.status, (monotonic_ns() - began_ns) // 1000
+            shared.counts.add(method, status, waited_us)
+            waited_us = max(waited_us - self._body_us, 0)
             await self._send(head, response)
         finally:
             shared.counts.active -= 1
             self._request = None
             self._count(request.user(), status)
+            if waited_us >= shared.ledger.log.least_us:
+                self._log(request, status, waited_us)
             for cleanup in request.cleanups:
                 cleanup()
         while not self._is_writable:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from http import HTTPStatus
 from typing import Final
 
+from fileserver.host.request_log import RequestLog
 from fileserver.host.traffic import OTHERS, Traffic, Who
 
 REPORT_SECONDS: Final = 0.1
@@ -29,8 +30,9 @@ REFUSALS: Final = frozenset(
 class Ledger:
     """The traffic since the last report. No timer runs while there is none."""
 
-    def __init__(self, send: Callable[[bytes], None] = lambda _: None) -> None:
+    def __init__(self, send: Callable[[bytes], None] = lambda _: None, log: RequestLog | None = None) -> None:
         """``send`` takes a report, which is a JSON array in one line."""
+        self.log: Final = log or RequestLog()
         self._send: Final = send
         self._traffic: Final = Traffic[tuple[str, ...]](OTHERS)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from functools import partial
-from time import monotonic_ns
 from typing import Final
 
 from prometheus_client import ProcessCollector
@@ -34,11 +33,11 @@ class RequestCounts:
         self._responses: Final[Counter[tuple[str, int]]] = Counter()
         self._times: Final[defaultdict[str, Histogram]] = defaultdict(partial(Histogram, BOUNDS_US))
 
-    def add(self, method: str, status: int, began_ns: int) -> None:
+    def add(self, method: str, status: int, waited_us: int) -> None:
         """Count a response that begins now."""
         method = method if method in METHODS else "other"
         self._responses[method, status] += 1
-        self._times[method].add(1, (monotonic_ns() - began_ns) // 1000)
+        self._times[method].add(1, waited_us)
 
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics."""

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import ClassVar, Final, Generic, TypeAlias
 
 from fileserver.model.commands import Aborted, Proposal, Result
@@ -37,13 +37,14 @@ from fileserver.model.errors import (
 from fileserver.model.users import Author
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
+from fileserver.server.frontends.log_entries import entry_for
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Output, Reply, as_whole
 from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.scheduler import BUDGET_MAX, LIGHT_COST_MAX, QUERY_COST, Account
 from fileserver.server.service.service import Service
 from fileserver.server.service.staging import Staging
 from fileserver.server.service.staging_memory import MEMORY_FULL
-from fileserver.server.service.tally import Tally
+from fileserver.server.service.tally import RELAYED, Tally
 
 SIGN_IN_FIRST: Final = Denied(Reason.SIGN_IN_FIRST)
 _REFUSALS: Final = (Denied, Busy, NotApplied, Invalid)
@@ -194,6 +195,7 @@ class Conversation(Generic[RequestT]):
         """Execute the proposal that the staging was opened for, as a group of its own."""
         self.input.staging, self._in_flight = staging if staging.is_reusable else None, 1
         self.tally.changes += 1
+        self.tally.began_us, self.tally.proposals = self._service.scheduler.pass_us, (proposal,)
         self._service.activity.add_upload(proposal)
         staging.propose(proposal)
 
@@ -211,12 +213,25 @@ class Conversation(Generic[RequestT]):
         refusal = None if proposal is None else self._service.refusal(proposal)
         return refusal or (self._service.count_request(self) if is_counted else None)
 
-    def _refuse(self, error: Error) -> bytes:
+    def _refuse(self, request: object, error: Error) -> bytes:
         """Count a refusal for monitoring, and return the reply."""
         self._service.failures[type(error)] += 1
+        return self._note_refusal(request, self._encode_error(error))
+
+    def _note_refusal(self, request: object, reply: bytes) -> bytes:
+        """Count and log a request that isn't executed, and return its reply."""
         self.tally.others += 1
         self.tally.refusals += 1
-        return self._encode_error(error)
+        self.tally.began_us = self._service.scheduler.pass_us
+        self._log(request, reply)
+        return reply
+
+    def _log(self, request: object, reply: Reply) -> None:
+        """Pass a request of the group in flight to the logs, if they want it. The gateway logs its own clients."""
+        service = self._service
+        waited_us = service.scheduler.now_us() - self.tally.began_us
+        if waited_us >= service.log.least_us and self.tally.protocol != RELAYED:
+            service.log.write(entry_for(service.activity.who(self), request, reply, waited_us))
 
     def _reply_at_once(self, reply: Reply) -> None:
         """Reply to a request that needs no service."""
@@ -226,17 +241,27 @@ class Conversation(Generic[RequestT]):
     # Outcomes
 
     def _note_results(self, results: Sequence[Result]) -> None:
-        """Count the changes that have failed or were refused. A range of results has none."""
+        """Count the changes that were refused, and log. This is needless for a range of results that came in time."""
+        tally = self.tally
+        is_logged = tally.began_us <= self._service.logs_until_us
         if type(results) is PartlyFailed:
             self._note_failure(results.error, results.failures)
-            return
-        for result in results:
-            if type(result) is not int and isinstance(result.error if type(result) is Aborted else result, _REFUSALS):
-                self.tally.refusals += 1
+            self._log_failure(tally.proposals[-results.failures :], results.error)
+            results = results[: -results.failures]
+        for proposal, result in zip(tally.proposals, results, strict=False):
+            error = result.error if type(result) is Aborted else result
+            if type(error) is not int and isinstance(error, _REFUSALS):
+                tally.refusals += 1
+            if is_logged:
+                self._log(proposal, self._encode_error(error) if isinstance(error, Error) else b"")
+
+    def _log_failure(self, requests: Iterable[object], error: Error) -> None:
+        for request in requests:
+            self._log(request, self._encode_error(error))
 
     def _complete(self, reply: Reply) -> None:
         """Send the replies to the group in flight, and go on to the next one."""
-        self._in_flight = 0
+        self._in_flight, self.tally.proposals = 0, ()
         self.output.add(reply)
         if self.input.is_unparsed or self.input.requests or self._long_reply or self._last_reply is not None:
             self.resume()
@@ -271,6 +296,8 @@ class Conversation(Generic[RequestT]):
                 queries.appendleft(query)
                 self._in_flight = len(queries)
                 return
+            if self.tally.began_us <= self._service.logs_until_us and reply:  # Without a reply, the request goes on.
+                self._log(query, reply)
             self.output.add(reply if type(reply) is bytes else as_whole(reply))
 
     def _continue_reply(self, long_reply: LongReply) -> bool:
@@ -289,6 +316,7 @@ class Conversation(Generic[RequestT]):
         self._fail(error, self._in_flight)
 
     def _fail(self, error: Error, replies: int) -> None:
+        self._log_failure(self.tally.proposals or self._queries, error)
         self._queries.clear()
         self._note_failure(error, self._in_flight)
         self._complete(self._encode_error(error) * replies)

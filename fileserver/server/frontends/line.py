@@ -182,7 +182,7 @@ class LineConversation(Conversation[Request]):
             staging.add_commands(request.commands, size)
             if staging.lacks_room:  # A client that reads while it sends can save itself the rest.
                 self.input.close_staging()
-                self._reply_at_once(self._refuse(NO_ROOM))
+                self._reply_at_once(self._refuse(request, NO_ROOM))
                 self._is_answered = True
         else:
             staging = None
@@ -192,7 +192,7 @@ class LineConversation(Conversation[Request]):
         service, requests = self._service, self.input.requests
         is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(first)):
-            self._reply_at_once(self._refuse(error))
+            self._reply_at_once(self._refuse(first, error))
             return
         group = [first]
         if requests:
@@ -212,7 +212,7 @@ class LineConversation(Conversation[Request]):
         service, requests, queries = self._service, self.input.requests, self._queries
         is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(None)):
-            self._reply_at_once(self._refuse(error))
+            self._reply_at_once(self._refuse(first, error))
             return
         queries.append(first)
         if requests:
@@ -259,9 +259,8 @@ class LineConversation(Conversation[Request]):
             case Quit():
                 self._close_after(OK)
             case BadRequest():
-                self.tally.others += 1
-                self.tally.refusals += 1
-                (self._close_after if request.close else self._reply_at_once)(encode_error(invalid(request.why)))
+                reply = self._note_refusal(request, encode_error(invalid(request.why)))
+                (self._close_after if request.close else self._reply_at_once)(reply)
             case _:
                 self._begin_query(request)
 
@@ -273,7 +272,7 @@ class LineConversation(Conversation[Request]):
         else:
             error = self._refusal(None, is_counted=not isinstance(query, SignIn | GetKey))
         if error is not None:
-            self._reply_at_once(self._refuse(error))
+            self._reply_at_once(self._refuse(query, error))
             return
         self._queries.append(query)
         self._in_flight = 1
@@ -366,7 +365,7 @@ class LineConversation(Conversation[Request]):
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
-        if type(results) is not range:
+        if type(results) is not range or self.tally.began_us <= self._service.logs_until_us:
             self._note_results(results)
             if self._service.store.users.by_name and (denial := self._service.access.denial(self)) is not DENIED:
                 results = [_with_denial(each, denial) for each in results]
@@ -378,6 +377,7 @@ class LineConversation(Conversation[Request]):
     def failed(self, error: Error) -> None:
         """Reply to all requests in flight with an error."""
         if self._owed:
+            self._log_failure(self.tally.proposals, error)
             self._note_failure(error, self._in_flight)
             self._complete_transactions([encode_error(error)] * self._in_flight)
         else:
@@ -423,6 +423,10 @@ class LineConversation(Conversation[Request]):
         with closing(service.streams.open(self, query)) as items:
             chunks = encode_stream(query, map(self._inspect_item, items), self._grow_listing)
             try:
+                while not (first := service.run_unit(self, query, chunks.__next__)):
+                    yield first
+                self._log(query, first)
+                yield first
                 while True:
                     yield service.run_unit(self, query, chunks.__next__)
             except StopIteration:

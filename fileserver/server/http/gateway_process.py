@@ -222,6 +222,7 @@ class GatewayProcess:
         Trio would start it from a thread, and the kernel takes the end of that thread for the end of the server.
         """
         command = [*module_command("fileserver.gateway"), str(self._server_id)]
+        command += str(self._directory.absolute() / LOG_NAME), str(self._config.log_file_bytes)
         ours, theirs = socket.socketpair()
         try:
             with theirs, (self._directory / LOG_NAME).open("ab") as log:

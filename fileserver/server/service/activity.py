@@ -88,7 +88,7 @@ class Activity:
             self._access.counts.reads[user] += tally.reads
             self._access.counts.changes[user] += tally.changes
         if (work or tally.others or tally.size_bytes) and tally.protocol != RELAYED and (work or not tally.is_observer):
-            who = self._who(caller)
+            who = self.who(caller)
             self._seconds[-1].clients.add(who, work + tally.others, tally.size_bytes, tally.refusals)
             if tally.lease in self._store.locks.leases:
                 self._holders[tally.lease] = who
@@ -142,7 +142,8 @@ class Activity:
     def _new_second(self) -> _Second:
         return _Second(self._now_us(), Traffic(OTHERS), Traffic(b"(others)"))
 
-    def _who(self, caller: Caller) -> Who:
+    def who(self, caller: Caller) -> Who:
+        """Return the client that a connection belongs to."""
         user, author, protocol = self._access.user_of(caller), caller.author, caller.tally.protocol
         name = b"" if user or author is None or protocol == RELAYED else author.name
         return Who(_text(user), _text(name), caller.address, protocol)
@@ -180,7 +181,7 @@ class Activity:
         for caller in self._callers:
             tally = caller.tally
             if tally.is_watching or not (tally.is_observer or tally.protocol == RELAYED):
-                connections[who := self._who(caller)] += 1
+                connections[who := self.who(caller)] += 1
                 watches[who] += tally.is_watching
         leases: dict[Who, dict[str, int]] = {}
         table = self._store.locks

@@ -88,7 +88,8 @@ class Scheduler:
         self._wake: Final = wake
         self._ready: dict[Turn, Account] = {}
         self._throttled: dict[Turn, Account] = {}
-        self._pass_us = 0
+        self.pass_us = 0
+        """When this pass began. For reading only."""
         self.pass_budget = PASS_BUDGET
         """What is left for this pass. For reading only."""
         self._budget = BUDGET_MAX
@@ -107,7 +108,7 @@ class Scheduler:
     def begin_pass(self) -> None:
         """Prepare for the turns of one pass of the event loop."""
         self.pass_budget = PASS_BUDGET
-        self._pass_us = now_us = self.now_us()
+        self.pass_us = now_us = self.now_us()
         if self._last_light is not None and now_us >= self._progress_us + IDLE_US:
             if now_us < self._light_us + STALL_US and self._is_busy():
                 self._progress_us = now_us
@@ -136,7 +137,7 @@ class Scheduler:
             account.cycle = self._cycle
             self._light_turns += 1
             self._last_light = account
-            self._light_us = self._progress_us = self._pass_us
+            self._light_us = self._progress_us = self.pass_us
 
     def spend(self, cost: int) -> None:
         """Count work that no client is charged for against this pass."""
@@ -163,16 +164,17 @@ class Scheduler:
 
     def note_remote_changes(self, count: int) -> None:
         """Count changes that came through other servers as light turns, since their clients are slowed down too."""
-        self._pass_us = self.now_us()
+        self.pass_us = self.now_us()
         self._remote.cost = 1
         self.end_turn(self._remote)
         self._light_turns += count - 1
 
-    def note_replies(self) -> None:
-        """Expect the clients of a batch that was just completed to come back."""
+    def note_replies(self) -> int:
+        """Expect the clients of a batch that was just completed to come back. Return the time."""
         now_us = self.now_us()
         if now_us < self._light_us + STALL_US:
             self._progress_us = now_us
+        return now_us
 
     def _end_cycle(self) -> None:
         budget = max(CYCLE_BUDGET // self._light_turns, BUDGET_MIN)
@@ -184,7 +186,7 @@ class Scheduler:
     def _grant(self, budget: int) -> None:
         self._granted_before = self._granted
         self._granted += budget
-        self._granted_us = self._pass_us
+        self._granted_us = self.pass_us
         self._release()
 
     def _forgive_debts(self) -> None:

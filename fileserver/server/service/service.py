@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from fileserver.config import ClusterConfig
+from fileserver.host.request_log import RequestLog
 from fileserver.model.admin import AdminRequest, Compare, Invite, Join, Stop
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import (
@@ -106,6 +107,7 @@ class Service:
         work_us: Callable[[], int] | None = None,
         free_bytes: Callable[[], int | None] = lambda: None,
         admit: Admit | None = None,
+        log: RequestLog | None = None,
     ) -> None:
         """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server.
 
@@ -119,6 +121,9 @@ class Service:
         self.access: Final = access or AccessControl(backend.store)
         self.scheduler: Final = Scheduler(now_us, wake, backend.is_busy, work_us)
         self.activity: Final = Activity(backend.store, self.access, now_us)
+        self.log: Final = log or RequestLog()
+        self.logs_until_us = -1
+        """Requests that began after this time needn't be logged, which saves each of them a look at the clock."""
         self.slow_turns: Final = SlowTurns(self.scheduler.work_us)
         self.listing_memory: Final = ListingMemory(free_bytes)
         self.watches: Final = Watches(backend, self.access, self.scheduler)
@@ -148,6 +153,7 @@ class Service:
     def begin_pass(self) -> None:
         """Start collecting requests."""
         self.scheduler.begin_pass()
+        self.logs_until_us = self.scheduler.pass_us - self.log.least_us
         self._refusal = self._backend.refusal()
         is_upgraded = self.store.cluster_version >= SUPPORTED_VERSION
         self.is_restricted = self._refusal is not None or self.access.has_limits or not is_upgraded
@@ -264,7 +270,9 @@ class Service:
                     is_slow = is_slow or isinstance(each, _SLOW)
                     if isinstance(each, _WITH_LEASE):
                         caller.tally.lease = each.lease
-        caller.tally.changes += len(proposals)
+        tally = caller.tally
+        tally.changes += len(proposals)
+        tally.began_us, tally.proposals = self.scheduler.pass_us, proposals
         if size > PIECE_BYTES and len(proposals) == 1:
             caller.account.cost += work
             self.stagings.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
@@ -284,7 +292,9 @@ class Service:
         batch.callers.append(caller)
         batch.queries += count
         caller.account.cost += count * QUERY_COST
-        caller.tally.reads += count
+        tally = caller.tally
+        tally.reads += count
+        tally.began_us = self.scheduler.pass_us
 
     def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
         """Get content that isn't in memory (:data:`fileserver.server.service.backend.Load`)."""
@@ -309,6 +319,7 @@ class Service:
             return
         caller.account.cost += QUERY_COST
         caller.tally.others += 1
+        caller.tally.began_us = self.scheduler.pass_us
         if barrier is None:
             caller.synchronized()
             return
@@ -330,7 +341,7 @@ class Service:
         return None if is_forbidden or (is_operator(caller) and not isinstance(query, Compare)) else Barrier.ADMIN
 
     def _observe(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
-        self.scheduler.note_replies()
+        self.logs_until_us = self.scheduler.note_replies() - self.log.least_us
         self.slow_turns.note_applied(batch.proposals)
         self._own_commands += batch.commands
         if type(results) is not range and self.access.is_audited:  # A range means plain writes that succeeded.
@@ -338,5 +349,5 @@ class Service:
                 self.access.audit(recipient, proposals, own_results)
 
     def _observe_barrier(self) -> None:
-        self.scheduler.note_replies()
+        self.logs_until_us = self.scheduler.note_replies() - self.log.least_us
         self._reader.forget_status()

@@ -26,6 +26,10 @@ class Tally:
     refusals: int = 0
     size_bytes: int = 0
     """Received and sent."""
+    began_us: int = 0
+    """When the group in flight began."""
+    proposals: Sequence[object] = ()
+    """The changes in flight."""
     is_watching: bool = False
     is_observer: bool = False
     """Whether the connection has asked for ``top``, which mustn't report its own traffic."""

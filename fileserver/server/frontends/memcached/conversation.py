@@ -119,7 +119,7 @@ class MemcachedConversation(Conversation[Call]):
             self._reject(first, _FLUSH_REFUSED)
             return
         if is_restricted and (error := self._refusal(proposals[0], is_counted=is_counted)):
-            self._reject(first, self._refuse(error))
+            self._reject(first, self._refuse(proposals[0], error))
             return
         group = [first]
         if calls and not first.has_steps:
@@ -142,7 +142,7 @@ class MemcachedConversation(Conversation[Call]):
         service, calls, queries = self._service, self.input.requests, self._queries
         is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(None, is_counted=is_counted)):
-            self._reject(first, self._refuse(error))
+            self._reject(first, self._refuse(first, error))
             return
         queries.append(first)
         if type(first) is Lookup:
@@ -173,7 +173,7 @@ class MemcachedConversation(Conversation[Call]):
 
     def applied(self, _proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
-        if type(results) is not range:
+        if type(results) is not range or self.tally.began_us <= self._service.logs_until_us:
             self._note_results(results)
         outcomes = cast("Sequence[Outcome]", results)  # There are no transactions in this protocol.
         changes, self._changes = self._changes, ()
