@@ -177,6 +177,11 @@ class Share:
 
 
 @value
+class GetRights:
+    """Ask what the client may change, so that the page offers nothing else. The answer is a JSON object."""
+
+
+@value
 class ListQuotas:
     """Ask for the `Quotas` of the files that the client may read."""
 
@@ -324,6 +329,7 @@ SimpleQuery: TypeAlias = (
     | MayWrite
     | Share
     | ListQuotas
+    | GetRights
     | GetStatus
 )
 """These have one answer."""

@@ -394,6 +394,7 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("continue-as <name> <credential>", requests.ActAs,
          name=CLIENT, credential=VERSION, fixed={"is_counted": False}),
     Rule("wrong-signature <name> <address>", requests.ReportSignature, name=CLIENT, address=CLIENT),
+    Rule("rights", queries.GetRights),
     Rule("quotas", queries.ListQuotas),
     Rule("set-quota <bytes> <files> [<prefix>]", commands.SetQuota,
          bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),

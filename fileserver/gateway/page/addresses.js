@@ -17,7 +17,7 @@ export function pastAddress(folder, at = "") {
 
 /**
  * Return what the present address asks for: "#/overview", "#/files/<folder>", "#/file/<path>?<tab>",
- * "#/past/<folder>?<tab>" or "#/changes".
+ * "#/past/<folder>?<tab>", "#/changes" or "#/admin".
  */
 export function currentAddress() {
   const [, kind = "", encoded = "", tab = ""] = /^#\/([a-z]*)\/?([^?]*)\??(.*)$/.exec(location.hash) ?? [];

@@ -9,12 +9,13 @@ import { showKeys } from "./shortcuts.js";
 import { askForName } from "./user.js";
 
 /** Fill the bar, and return an object whose `mark(View, name)` says which view is open, and which file or folder. */
-export function createFrame(page, { OverviewView, FilesView, ChangesView }) {
+export function createFrame(page, { OverviewView, FilesView, ChangesView, AdminView }) {
   const links = new Map(
     [
       [OverviewView, "#/overview", "overview", "Overview"],
       [FilesView, "#/files/", "files", "Files"],
       [ChangesView, "#/changes", "changes", "Changes"],
+      [AdminView, "#/admin", "user", "Admin"],
     ].map(([View, href, symbol, text]) => [View, element("a", { href }, icon(symbol), element("span", {}, text))]),
   );
   const home = element("a", { href: "#/overview", class: "home", "aria-label": "Quintet: overview" });
@@ -62,12 +63,15 @@ export function createFrame(page, { OverviewView, FilesView, ChangesView }) {
     fill(user, icon("user"), element("span", {}, clientName || "Add your name"));
     user.setAttribute("aria-label", clientName ? `Your name: ${clientName}. Change it` : "Add your name");
   };
+  const showRights = () => (links.get(AdminView).hidden = !page.rights.isAdmin);
+  page.rights.addEventListener("change", showRights);
   page.cluster.addEventListener("change", showHealth);
   page.servers.addEventListener("change", () => (showConnection(), showHealth()));
   page.settings.addEventListener("change", showUser);
   showHealth();
   showConnection();
   showUser();
+  showRights();
 
   return {
     mark(View, name) {

@@ -1,9 +1,11 @@
 /** Starts the page: creates the parts that all views share, and shows the view that the address asks for. */
 
 import { currentAddress } from "./addresses.js";
+import { AdminView } from "./admin/view.js";
 import { ChangesView } from "./changes/view.js";
 import { Cluster } from "./connection/cluster.js";
 import { History } from "./connection/history.js";
+import { Rights } from "./connection/rights.js";
 import { Servers } from "./connection/servers.js";
 import { Login } from "./connection/login.js";
 import { shownPath } from "./files/paths.js";
@@ -17,11 +19,19 @@ import { Kept } from "./past/requests.js";
 import { PastView } from "./past/view.js";
 import { handleShortcuts } from "./shortcuts.js";
 
-const VIEWS = { overview: OverviewView, files: FilesView, file: FilesView, past: PastView, changes: ChangesView };
+const VIEWS = {
+  overview: OverviewView,
+  files: FilesView,
+  file: FilesView,
+  past: PastView,
+  changes: ChangesView,
+  admin: AdminView,
+};
 
 const settings = new Settings();
 const login = new Login(settings);
 const servers = new Servers(login);
+const rights = new Rights(servers, settings);
 const cluster = new Cluster(servers);
 const history = new History(servers);
 const files = new Files(servers, settings);
@@ -29,7 +39,7 @@ const kept = new Kept(servers, files);
 const uploads = new Uploads(servers, cluster, files);
 
 /** What every view gets. */
-const page = { settings, login, servers, cluster, history, files, kept, uploads };
+const page = { settings, login, servers, rights, cluster, history, files, kept, uploads };
 
 let shown = null;
 
@@ -46,7 +56,7 @@ function route() {
   shown.show(address);
 }
 
-const frame = createFrame(page, { OverviewView, FilesView, ChangesView });
+const frame = createFrame(page, { OverviewView, FilesView, ChangesView, AdminView });
 handleShortcuts(page);
 addEventListener("hashchange", route);
 route();

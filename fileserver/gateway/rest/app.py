@@ -17,7 +17,18 @@ from fileserver.gateway.rest import cors, problems
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.authentication import Authenticator, principal_of
 from fileserver.gateway.rest.responses import json_response
-from fileserver.gateway.rest.routes import commands, files, folders, history, links, lists, moves, rules, versions
+from fileserver.gateway.rest.routes import (
+    commands,
+    files,
+    folders,
+    history,
+    links,
+    lists,
+    moves,
+    overviews,
+    rules,
+    versions,
+)
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, Page
 from fileserver.gateway.upstreams import Connect, Upstream, Upstreams
@@ -89,6 +100,9 @@ class RestApi:
             "/openapi.json": _readable(_describe),
             "/": _readable(page.index),
             "/page/*": _readable(page.file),
+            "/rights": _readable(overviews.rights),
+            "/sizes": _readable(overviews.folder_sizes),
+            "/admin": _readable(partial(overviews.admin_view, tls=tls)),
             "/cluster": _readable(ClusterStates(config, server_id, upstreams, tls).respond),
         }
 

@@ -55,6 +55,7 @@ from fileserver.model.queries import (
     FindVersion,
     GetBucket,
     GetKey,
+    GetRights,
     GetStatus,
     Info,
     ListLocks,
@@ -169,6 +170,8 @@ class Reader:
                 return self._may_write(caller, query)
             case Share():
                 return self._share(caller, query)
+            case GetRights():
+                return self._get_rights(caller)
             case ListQuotas():
                 return self._list_quotas(caller)
             case GetStatus():
@@ -397,6 +400,10 @@ class Reader:
         name, writable = query.name, self._access.rights(caller).write
         is_allowed = name.startswith(writable) or (query.is_prefix and any(each.startswith(name) for each in writable))
         return DONE if is_allowed else self._access.deny(caller, "change", name)
+
+    def _get_rights(self, caller: Caller) -> Status:
+        rights = self._access.rights(caller)
+        return Status({"write": [each.decode(errors="replace") for each in rights.write], "is_admin": rights.has_all})
 
     def _list_quotas(self, caller: Caller) -> Quotas | Error:
         if self._store.unfinished_import is not None:

@@ -42,12 +42,12 @@ def test_only_admins_see_a_wrong_clock(cluster: Cluster, visit: Visit) -> None:
         page = visit("#/files/", expected=("401",))
         page.get_by_label("User").fill(user)
         page.get_by_label("Token").fill(token)
-        page.keyboard.press("Enter")
+        with page.expect_response("**/rights") as answer:
+            page.keyboard.press("Enter")
+        answer.value.finished()
         expect(page.get_by_role("dialog")).to_have_count(0)
         expect(page.get_by_role("button", name=user)).to_be_visible()
-        with page.expect_response("**/rules") as answer:
-            page.get_by_role("link", name="Overview", exact=True).click()
-        answer.value.finished()
+        page.get_by_role("link", name="Overview", exact=True).click()
         problems, title = page.get_by_role("region", name="Problems"), page.get_by_role("heading", level=1)
         if user == "root":
             expect(problems).to_contain_text("The clock of server 1 is 3,600 s ahead of the cluster's date. Check the")

@@ -67,6 +67,7 @@ export class FilePanel {
     );
     const { signal } = this.#closed;
     page.history.addEventListener("change", (event) => this.#changed(event.detail), { signal });
+    page.rights.addEventListener("change", () => this.#file !== undefined && this.#show(), { signal });
     const timer = setInterval(() => this.#tick(), 1000);
     signal.addEventListener("abort", () => clearInterval(timer));
   }
@@ -116,6 +117,8 @@ export class FilePanel {
       let file = await this.#page.files.read(this.path, { bytesMax: PREVIEW_BYTES, signal });
       const isPart = file !== null && file.bytes.length < file.size;
       if (isPart && this.#tab === "edit") file = await this.#page.files.read(this.path, { signal });
+      await this.#page.rights.ready;
+      signal.throwIfAborted();
       this.#file = file;
     } catch (error) {
       if (signal.aborted) return;
@@ -150,6 +153,7 @@ export class FilePanel {
   #showFacts() {
     const file = this.#file;
     this.#expiry.button.hidden = !file;
+    this.#expiry.button.disabled = !this.#page.rights.mayChange(this.path);
     if (!file) {
       const missing = this.#tab === "edit" ? "A new file: save it to create it." : "There is no such file at present.";
       setText(this.#facts, file === null ? missing : "Loading…");
@@ -176,11 +180,13 @@ export class FilePanel {
       ),
     );
     const isText = file && textOf(file.bytes, file.bytes.length === file.size) !== null;
+    const mayChange = this.#page.rights.mayChange(this.path);
     const canEdit = this.#tab !== "edit" && (file === null || (isText && file.size <= EDITABLE_BYTES_MAX));
     const [page, entry] = [this.#page, { path: this.path, isFolder: false, version: file?.version, size: file?.size }];
     fill(
       this.#actions,
-      canEdit &&
+      mayChange &&
+        canEdit &&
         element(
           "a",
           { class: "button main", href: fileAddress(this.path, "edit"), "data-key": "e" },
@@ -190,9 +196,9 @@ export class FilePanel {
       file && [
         iconButton("download", "Download", () => download(page, [entry])),
         iconButton("link", "Share", () => share(page, this.path)),
-        iconButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
-        iconButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
-        iconButton("trash", "Delete", () => deleteFile(page, entry)),
+        mayChange && iconButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
+        mayChange && iconButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
+        mayChange && iconButton("trash", "Delete", () => deleteFile(page, entry)),
       ],
     );
   }

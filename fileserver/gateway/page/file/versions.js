@@ -124,7 +124,7 @@ export class Versions {
     const [after, before] = await Promise.all([this.#read(change), this.#read(previous)]);
     if (this.#closed.signal.aborted || this.#chosen !== version) return;
     const isPresent = this.#file?.version === version;
-    const canRestore = after !== null && !after.gone && !isPresent;
+    const canRestore = after !== null && !after.gone && !isPresent && this.#page.rights.mayChange(this.#path);
     const when = change.atMs === null ? "Written before the history begins" : exactTime(change.atMs);
     fill(
       this.#detail,

@@ -17,8 +17,9 @@ const IMAGE = /\.(png|jpe?g|gif|webp|avif|svg|ico|bmp)$/i;
  * @param {(entry) => boolean} list.isSelected
  * @param {(entry, event) => void} list.onselect called when the user selects the entry, or no longer does
  * @param {(version: number) => object} list.changeOf returns the change with this version, if it is among the latest
+ * @param {(folder: string) => string} list.sizeOf
  */
-export function makeRow(entry, { shown, isSelected, onselect, changeOf }) {
+export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf }) {
   const { path, isFolder } = entry;
   const box = element("input", { type: "checkbox", tabindex: "-1", onclick: (event) => onselect(entry, event) });
   const href = isFolder ? folderAddress(path) : fileAddress(path);
@@ -46,7 +47,7 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf }) {
     }
     box.checked = isSelected(entry);
     row.setAttribute("aria-selected", box.checked);
-    if (isFolder) return;
+    if (isFolder) return setText(cells.size, sizeOf(path));
     row.toggleAttribute("data-open", path === open);
     setText(cells.size, size(now.size));
     const seconds = now.expiresAtMs ? Math.max(0, (now.expiresAtMs - Date.now()) / 1000) : null;

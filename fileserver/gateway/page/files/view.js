@@ -14,6 +14,7 @@ import { move, rename } from "./moves.js";
 import { asFolder, folderOf, parentOf, shownPath } from "./paths.js";
 import { makeRow } from "./rows.js";
 import { Selection } from "./selection.js";
+import { FolderSizes } from "./sizes.js";
 
 const COLUMNS = { name: "Name", size: "Size", expiry: "Expires in", changed: "Modified" };
 /** How files are compared. Equal ones, and folders, stay in the order of their names. */
@@ -31,6 +32,7 @@ export class FilesView {
   /** The entries of the folder, and all files while the user is searching. */
   #listing = null;
   #everything = null;
+  #sizes = null;
   /** The row where the keyboard goes on once it has been loaded. */
   #wantedKey = null;
   #selection = new Selection(() => this.#showSelection());
@@ -82,15 +84,17 @@ export class FilesView {
   );
   #selected = element("strong", {});
   #renameSelected = tool("rename", "Rename", () => this.#act("rename"), { "data-key": "f2" });
+  #moveSelected = tool("move", "Move", () => this.#act("move"), { "data-key": "m" });
+  #deleteSelected = tool("trash", "Delete", () => this.#act("remove"), { "data-key": "delete" });
   #selectionTools = element(
     "div",
     { class: "group selection", role: "group", "aria-label": "Selection", hidden: true },
     iconButton("close", "Clear the selection", () => this.#deselect(), { class: "square plain", "data-key": "escape" }),
     this.#selected,
     this.#renameSelected,
-    tool("move", "Move", () => this.#act("move"), { "data-key": "m" }),
+    this.#moveSelected,
     tool("download", "Download", () => this.#act("download")),
-    tool("trash", "Delete", () => this.#act("remove"), { "data-key": "delete" }),
+    this.#deleteSelected,
   );
   #detail = element("section", { class: "detail", "aria-label": "File", hidden: true });
 
@@ -106,6 +110,7 @@ export class FilesView {
         this.list.element.focus();
       },
       changeOf: (version) => page.history.change(version),
+      sizeOf: (path) => (this.#isSearching() ? "" : this.#sizes.textOf(path)),
     };
     this.list = new LongList({
       label: "Files",
@@ -138,6 +143,7 @@ export class FilesView {
     );
     page.uploads.acceptDrops(this.element, () => this.#folder, signal);
     page.history.addEventListener("change", (event) => event.detail === null && this.#update(), { signal });
+    page.rights.addEventListener("change", () => this.#update(), { signal });
     const timer = setInterval(() => this.list.refresh(), 1000);
     signal.addEventListener("abort", () => clearInterval(timer));
     this.#showOrder();
@@ -145,7 +151,7 @@ export class FilesView {
 
   close() {
     this.#closed.abort();
-    for (const part of [this.#panel, this.#listing, this.#everything]) part?.close();
+    for (const part of [this.#panel, this.#listing, this.#everything, this.#sizes]) part?.close();
   }
 
   /** Show a folder, or a file and the folder that it is in. */
@@ -160,6 +166,8 @@ export class FilesView {
       if (!this.#isSearching()) this.list.reset();
       this.#listing?.close();
       this.#listing = this.#list(folder);
+      this.#sizes?.close();
+      this.#sizes = new FolderSizes(this.#page, folder, () => this.list.refresh());
     }
     // Coming back from a file or a folder, the keyboard goes on from there.
     this.#wantedKey = keyOf(isFile ? { path, isFolder: false } : before);
@@ -239,11 +247,16 @@ export class FilesView {
     const entries = this.#selection.entries.length > 0 ? this.#selection.entries : [active];
     const only = entries.length === 1 ? entries[0] : null;
     const isWholeFolder = !only && this.#selection.isAll && !this.#isSearching() && this.#listing.isComplete;
+    if (action !== "download" && !this.#mayChange(entries)) return;
     if (action === "rename" && only) await rename(page, only);
     else if (action === "move") await move(page, entries, this.#folder);
     else if (action === "download") await download(page, isWholeFolder ? [this.#own] : entries);
     else if (action === "remove")
       await (only?.isFolder === false ? deleteFile(page, only) : deleteEntries(page, entries));
+  }
+
+  #mayChange(entries) {
+    return entries.every(({ path }) => this.#page.rights.mayChange(path));
   }
 
   #deselect() {
@@ -252,7 +265,7 @@ export class FilesView {
   }
 
   #update() {
-    const { history } = this.#page;
+    const { history, rights } = this.#page;
     const isSearching = this.#isSearching();
     if (isSearching) this.#everything ??= this.#list("", { isRecursive: true });
     else {
@@ -275,8 +288,10 @@ export class FilesView {
     else setText(this.#summary, isSearching ? `${plural(entries.length, "file")} found` : summaryOf(entries));
     for (const [name, button] of Object.entries(this.#folderTools)) {
       const isForAnyFolder = ["past", "restore", "download"].includes(name);
-      button.hidden = isSearching || (this.#folder === "" && !isForAnyFolder);
+      button.hidden = isSearching || (!isForAnyFolder && (this.#folder === "" || !rights.mayChange(this.#folder)));
     }
+    this.#folderTools.restore.hidden ||= !rights.mayChangeIn(this.#folder);
+    this.#showTools();
     this.#folderTools.download.hidden ||= isEmpty;
     this.#folderTools.restore.hidden ||= !history.keepsHistory || (isEmpty && this.#folder !== "");
     this.#showPath(isSearching);
@@ -293,14 +308,21 @@ export class FilesView {
   #showSelection() {
     const { entries, isAll } = this.#selection;
     const hadFocus = this.#selectionTools.contains(document.activeElement);
-    this.#selectionTools.hidden = entries.length === 0;
-    this.#addTools.hidden = entries.length > 0;
+    this.#showTools();
     this.#renameSelected.disabled = entries.length > 1;
     this.#selectAll.checked = isAll;
     this.#selectAll.indeterminate = entries.length > 0 && !isAll;
     setText(this.#selected, `${count(entries.length)} selected`);
     if (hadFocus && entries.length === 0) this.list.element.focus();
     this.list.refresh();
+  }
+
+  #showTools() {
+    const { entries } = this.#selection;
+    this.#selectionTools.hidden = entries.length === 0;
+    this.#addTools.hidden = entries.length > 0 || !this.#page.rights.mayChangeIn(this.#folder);
+    const mayChange = this.#mayChange(entries);
+    for (const button of [this.#renameSelected, this.#moveSelected, this.#deleteSelected]) button.hidden = !mayChange;
   }
 
   #showPath(isSearching) {

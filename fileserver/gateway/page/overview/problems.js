@@ -3,11 +3,6 @@
 import { element, fill } from "../parts/elements.js";
 
 export class ProblemList {
-  #page;
-  #onAdmin;
-  #isAdmin = false;
-  /** The credentials for which `#isAdmin` is known, or being asked. */
-  #askedFor = null;
   #shown = "";
   #items = element("ul", {});
   element = element(
@@ -17,17 +12,10 @@ export class ProblemList {
     this.#items,
   );
 
-  /** `onAdmin` is called when the user has turned out to be an admin. */
-  constructor(page, onAdmin) {
-    this.#page = page;
-    this.#onAdmin = onAdmin;
-  }
-
   /** Show each problem once, the critical ones first, and return their number. */
-  show(servers, leader) {
+  show(servers, isAdmin) {
     const reported = servers.flatMap(({ status }) => status?.problems ?? []);
-    if (reported.length > 0 && leader !== null) this.#askWhetherAdmin();
-    const problems = this.#isAdmin ? [...new Map(reported.map((each) => [each.message, each])).values()] : [];
+    const problems = isAdmin ? [...new Map(reported.map((each) => [each.message, each])).values()] : [];
     problems.sort((one, other) => (other.severity === "critical") - (one.severity === "critical"));
     const text = JSON.stringify(problems);
     // Filling the list again would drop the selection of somebody who copies a command.
@@ -35,20 +23,6 @@ export class ProblemList {
     this.#shown = text;
     this.element.hidden = problems.length === 0;
     return problems.length;
-  }
-
-  async #askWhetherAdmin() {
-    const { login, servers } = this.#page;
-    if (this.#askedFor === login.authorization) return;
-    this.#askedFor = login.authorization;
-    try {
-      // A visitor who hasn't signed in isn't asked to.
-      const { ok, body } = await servers.request("rules", { as: "json", accept: [401, 403] });
-      this.#isAdmin = ok && body.is_admin;
-    } catch {
-      this.#askedFor = null;
-    }
-    if (this.#isAdmin) this.#onAdmin();
   }
 }
 

@@ -41,11 +41,10 @@ export class OverviewView {
     milliseconds,
   );
   #servers = new ServerTable();
-  #problems;
+  #problems = new ProblemList();
 
   constructor(page) {
     this.#page = page;
-    this.#problems = new ProblemList(page, () => this.show());
     this.element = element(
       "div",
       { class: "overview", role: "region", "aria-label": "Overview", tabindex: "0" },
@@ -60,7 +59,9 @@ export class OverviewView {
         this.#backup,
       ),
     );
-    page.cluster.addEventListener("change", () => this.show(), { signal: this.#closed.signal });
+    for (const source of [page.cluster, page.rights]) {
+      source.addEventListener("change", () => this.show(), { signal: this.#closed.signal });
+    }
   }
 
   close() {
@@ -71,7 +72,7 @@ export class OverviewView {
     const { state, samples } = this.#page.cluster;
     if (state === null) return;
     const { level, title, detail, leader } = judge(state);
-    const needsAttention = this.#problems.show(state.servers, leader) > 0 && level === "good";
+    const needsAttention = this.#problems.show(state.servers, this.#page.rights.isAdmin) > 0 && level === "good";
     this.#hero.className = `hero ${needsAttention ? "warn" : level}`;
     fill(this.#picture, emblem(state.servers, leader, { hasNumbers: true }));
     setText(this.#title, needsAttention ? "Something needs attention" : title);

@@ -201,6 +201,7 @@ export class PastView {
   }
 
   #offer(text, run) {
+    if (!this.#page.rights.mayChangeIn(this.#folder)) return;
     fill(this.#action, element("button", { class: "main", onclick: () => this.#act(run) }, icon("history"), text));
   }
 
@@ -242,7 +243,7 @@ export class PastView {
       cell("first", icon(isFolder ? "folder" : "file"), link),
       cell("size", !isFolder && size(entry.size)),
       cell("changed", atMs && element("span", { title: exactTime(atMs) }, date(atMs))),
-      cell("action", !isFolder && button),
+      cell("action", !isFolder && (Boolean(this.#at) || this.#page.rights.mayChange(path)) && button),
     );
     return { row, update: () => {} };
   }

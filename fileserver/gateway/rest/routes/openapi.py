@@ -1,6 +1,7 @@
 """``/openapi.json``: describes the routes for programs and their authors.
 
-``/session`` isn't among them. It is for the web page, whose cookie replaces the header that programs send.
+``/session`` isn't among them. It is for the web page, whose cookie replaces the header that programs send. Nor are
+the page's other routes (:mod:`fileserver.gateway.rest.routes.overviews`).
 """
 
 from __future__ import annotations

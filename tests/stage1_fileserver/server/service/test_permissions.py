@@ -61,6 +61,7 @@ def anna(root: Client) -> Client:
 OPEN_TO_ALL = {
     b"status",
     b"status-disk",
+    b"rights",
     b"help",
     b"quit",
     b"client",

@@ -50,7 +50,10 @@ FIELDS: Final = {
     "text": Field((b"anna",), TEXTS),
     "method": Field((b"GET", b"HEAD"), (b"PUT", b"POST", b"PATCH", b"DELETE", b"OPTIONS", b"CONNECT", b"x" * 5000)),
     "path": Field(
-        (b"/", b"/health", b"/livez", b"/readyz", b"/status", b"/metrics", b"/cluster", b"/session", b"/files"),
+        (
+            *(b"/", b"/health", b"/livez", b"/readyz", b"/status", b"/metrics", b"/cluster", b"/session", b"/files"),
+            *(b"/admin", b"/rights", b"/sizes", b"/sizes?prefix=a/"),
+        ),
         (b"/openapi.json", b"*", b"", b"//", b"//[", b"http://[", b"/page/x/..", b"/%73tatus", b"/status%0A"),
     ),
     "http": Field((b"HTTP/1.1", b"HTTP/1.0"), (b"", b"HTTP/2.0", b"HTTP/0.9", b"HTTP/1.11")),

@@ -1,0 +1,95 @@
+/** The view for admins: who uses the cluster and how much, who holds locks, the users, and the quotas. */
+
+import { shownPath } from "../files/paths.js";
+import { element, setText } from "../parts/elements.js";
+import { count, rate, size } from "../parts/format.js";
+import { Table } from "./table.js";
+
+const AGAIN_MS = 2000;
+
+const who = ({ user, name }) => user || (name ? `(${name})` : "–");
+const prefixOf = (prefix) => shownPath(prefix) || "all files";
+const share = (used, most, shown) => (most === null ? shown(used) : `${shown(used)} of ${shown(most)}`);
+
+export class AdminView {
+  #servers;
+  #closed = new AbortController();
+  #note = element("p", { class: "note warn", role: "status", hidden: true });
+  /** By their keys in the server's answer. */
+  #tables = {
+    clients: new Table("Clients", "No client has been active in the last ten seconds.", {
+      User: who,
+      Address: (each) => each.address,
+      Protocol: (each) => each.protocol,
+      Servers: (each) => each.servers.join(", "),
+      "Requests/s": (each) => rate(each.requests_per_second),
+      "Traffic/s": (each) => size(Math.round(each.bytes_per_second)),
+      "Refused/s": (each) => rate(each.refusals_per_second),
+      Watches: (each) => count(each.watches),
+      Mounts: (each) => count(each.mounts),
+      Locks: (each) => count(each.locks),
+    }),
+    locks: new Table("Locks", "No mount holds a lock.", {
+      File: (each) => each.path,
+      User: who,
+      Address: (each) => each.address || "–",
+      Lock: (each) => each.mode,
+      Wanted: (each) => (each.is_wanted ? "yes" : "no"),
+      "Lease ends in": (each) => `${Math.round(each.expires_in)} s`,
+    }),
+    folders: new Table("Busiest folders", "No file has been used in the last ten seconds.", {
+      Folder: (each) => each.folder || "(top level)",
+      "Requests/s": (each) => rate(each.requests_per_second),
+    }),
+    users: new Table("Users", "There are no users, so everybody may do everything.", {
+      User: (each) => each.name,
+      Permissions: (each) => each.permissions.map(({ level, prefix }) => `${level} ${prefixOf(prefix)}`).join(", "),
+      Limit: (each) => (each.limit === null ? "–" : `${count(each.limit)} requests/s`),
+    }),
+    quotas: new Table("Quotas", "There are no quotas.", {
+      Prefix: (each) => prefixOf(each.prefix),
+      Size: (each) => share(each.bytes, each.bytes_max, size),
+      Files: (each) => share(each.files, each.files_max, count),
+    }),
+  };
+
+  constructor({ servers }) {
+    this.#servers = servers;
+    const tables = Object.values(this.#tables).map((table) => table.element);
+    this.element = element(
+      "div",
+      { class: "overview admin", role: "region", "aria-label": "Admin", tabindex: "0" },
+      element("div", {}, element("h1", { class: "unseen" }, "Admin"), this.#note, tables),
+    );
+    this.#follow();
+  }
+
+  close() {
+    this.#closed.abort();
+  }
+
+  show() {}
+
+  async #follow() {
+    const { signal } = this.#closed;
+    while (!signal.aborted) {
+      try {
+        if (!document.hidden) this.#fill((await this.#servers.request("admin", { as: "json", signal })).body);
+      } catch (error) {
+        this.#say(error.message);
+        if ([401, 403].includes(error.status)) return; // Asking again would only fill the audit log.
+      }
+      await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
+    }
+  }
+
+  #fill(answer) {
+    for (const [key, table] of Object.entries(this.#tables)) table.show(answer[key]);
+    this.#say(answer.missing.map(({ server, why }) => `Server ${server} is left out: ${why}.`).join(" "));
+  }
+
+  #say(text) {
+    setText(this.#note, text);
+    this.#note.hidden = text === "";
+  }
+}

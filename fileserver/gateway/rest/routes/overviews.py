@@ -1,0 +1,99 @@
+"""What only the web page asks: the user's rights, the sizes of folders, and an admin's view of the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from ssl import SSLContext
+from typing import Any, Final
+
+from fileserver.client.errors import ClientError
+from fileserver.client.session import Session, expect
+from fileserver.config import Address
+from fileserver.gateway.asyncio_channel import open_channel
+from fileserver.gateway.asyncio_driver import AsyncioDriver
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import Prefix, parameters
+from fileserver.gateway.rest.authentication import principal_of
+from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.upstreams import STATUS_SECONDS, Upstream, ask_status
+from fileserver.host.top import combine, is_active, why_not_asked
+from fileserver.model.admin import Top
+from fileserver.model.answers import FilePage, Quotas, Status, Users
+from fileserver.model.files import Name
+from fileserver.model.names import path_of
+from fileserver.model.queries import GetRights, GetStatus, ListFiles, ListQuotas, ListUsers, SignIn
+
+SIZED_FILES_MAX: Final = 100_000
+"""The store has no folders, so their sizes take a listing. An open page mustn't keep a server busy with that."""
+
+
+async def rights(_request: Request, upstream: Upstream) -> Response:
+    """Answer ``GET /rights``."""
+    found = (await upstream.ask(GetRights(), Status)).values
+    return json_response({**found, "write": [_path(each.encode()) for each in found["write"]]}, "no-store")
+
+
+async def folder_sizes(request: Request, upstream: Upstream) -> Response:
+    """Answer ``GET /sizes`` with the bytes of each folder directly below a prefix, as far as the sender may read."""
+    prefix = Prefix.parse(parameters(request, "prefix"))
+    sizes: dict[str, int] = {}
+    files, folder = 0, None
+    async for page in (await upstream.download(ListFiles(prefix.stem, limit=SIZED_FILES_MAX))).pages(FilePage):
+        files += len(page.files)
+        for name, file in page.files:
+            path = path_of(name)
+            end = path.find(b"/", len(prefix.path)) + 1 if path.startswith(prefix.path) else 0
+            if folder := path[:end].decode():
+                sizes[folder] = sizes.get(folder, 0) + file.size
+    return json_response({"sizes": sizes, "unfinished": folder if files == SIZED_FILES_MAX else None}, "no-store")
+
+
+async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | None) -> Response:
+    """Answer ``GET /admin`` with what ``bin/fs top`` shows, the users and the quotas."""
+    own = (await upstream.ask(Top(), Status)).values  # First, so that only admins make this server call others.
+    status = (await upstream.ask(GetStatus(), Status)).values
+    others = [each for each in status.get("servers", ()) if each["id"] != status["id"]]
+    ask = partial(_ask_other, sign_in=principal_of(request).sign_in, tls=tls)
+    answers = await asyncio.gather(*(ask(Address.parse(each["client"])) for each in others))
+    picture = combine({status["id"]: own} | {each["id"]: it for each, it in zip(others, answers, strict=True)})
+    picture["clients"] = [*filter(is_active, picture["clients"])]
+    picture["users"] = [
+        {
+            "name": user.name.decode(),
+            "permissions": [{"level": level.decode(), "prefix": _path(prefix)} for level, prefix in user.permissions],
+            "limit": user.requests_per_second or None,
+        }
+        for user in (await upstream.ask(ListUsers(is_complete=True), Users)).users
+    ]
+    picture["quotas"] = [
+        {
+            "prefix": _path(quota.prefix),
+            "bytes": quota.used_bytes,
+            "bytes_max": quota.bytes_max or None,
+            "files": quota.used_files,
+            "files_max": quota.files_max or None,
+        }
+        for quota in (await upstream.ask(ListQuotas(), Quotas)).quotas
+    ]
+    return json_response(picture, "no-store")
+
+
+async def _ask_other(address: Address, sign_in: SignIn | None, tls: SSLContext | None) -> Mapping[str, Any] | str:
+    """Ask another server with the sender's own token. Return its answer, or why there is none."""
+    driver = AsyncioDriver(partial(open_channel, address.host, address.port, tls))
+    session = Session(driver, [address], STATUS_SECONDS, retry=False, greeting=[sign_in] if sign_in else [])
+    try:
+        found = await ask_status(session)
+        if found["status"] is None:
+            return str(found["why"])
+        return why_not_asked(found["status"]) or expect(Status, await session.call(Top())).values
+    except ClientError as error:
+        return str(error) if sign_in else "it needs a token; a certificate counts only at the page's own server"
+    finally:
+        await session.close()
+
+
+def _path(name: Name) -> str:
+    return path_of(name).decode("utf-8", "replace")

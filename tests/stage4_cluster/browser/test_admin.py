@@ -1,0 +1,98 @@
+"""What the page shows to admins, and what it doesn't offer to readers."""
+
+from __future__ import annotations
+
+import re
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import trio
+from playwright.sync_api import Browser, Locator, Page, expect
+
+from tests.support.aged_cluster import REFILLED, SERVERS, UPGRADED, AgedCluster
+from tests.support.incidents import flood_over_s3, mount_with_lock
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
+MARKUP = "<img/src=x>"
+
+
+@pytest.fixture
+def aged(browser: Browser, lasting_aged_cluster: AgedCluster) -> AgedCluster:
+    return lasting_aged_cluster
+
+
+@contextmanager
+def signed_in(browser: Browser, aged: AgedCluster, server: int, user: str, token: str) -> Iterator[Page]:
+    with browser.new_context(ignore_https_errors=True) as context:
+        page = context.new_page()
+        page.goto(f"https://127.0.0.1:{aged.port(server) + 100}/#/files/")
+        page.get_by_label("User").fill(user)
+        page.get_by_label("Token").fill(token)
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("link", name="shop/")).to_be_visible()
+        yield page
+        assert page.page_errors() == []
+
+
+def rows_of(page: Page, table: str) -> Locator:
+    return page.get_by_role("region", name=table, exact=True).locator("tbody tr")
+
+
+def test_one_client_floods_a_follower_over_s3(browser: Browser, aged: AgedCluster) -> None:
+    follower = trio.run(aged.follower)
+    elsewhere = next(each for each in SERVERS.values() if each != follower)
+    with flood_over_s3(aged, follower), signed_in(browser, aged, elsewhere, "root", aged.token) as page:
+        page.get_by_role("link", name="Admin").click()
+        expect(rows_of(page, "Clients").first).to_contain_text(f"crawler127.0.0.1s3{follower}")
+        expect(rows_of(page, "Busiest folders").first).to_contain_text("shop/")
+
+
+def test_a_hung_mount_holds_a_lock(browser: Browser, aged: AgedCluster, tmp_path: Path) -> None:
+    with (
+        signed_in(browser, aged, UPGRADED, "root", aged.token) as page,
+        mount_with_lock(aged, REFILLED, tmp_path / "mount") as mount,
+    ):
+        page.get_by_role("link", name="Admin").click()
+        expect(rows_of(page, "Locks")).to_contain_text(["shop/orders.dbtill127.0.0.1exclusive"])
+        mount.process.send_signal(signal.SIGSTOP)
+        expect(rows_of(page, "Locks")).to_have_count(0)  # The lease has run out.
+
+
+def test_users_and_quotas_are_shown_as_text(browser: Browser, aged: AgedCluster) -> None:
+    with aged.client(UPGRADED) as root:
+        root.users.add(MARKUP, write=[MARKUP], requests_per_second=50)
+        root.users.set_quota(MARKUP, bytes_max=2048)
+        root.write(f"{MARKUP}/a", b"12345")
+    with signed_in(browser, aged, UPGRADED, "root", aged.token) as page:
+        page.get_by_role("link", name="Admin").click()
+        expect(rows_of(page, "Users").first).to_have_text(f"{MARKUP}write {MARKUP}50 requests/s")
+        expect(rows_of(page, "Quotas")).to_have_text([re.compile(f"{MARKUP}5 bytes of 2.0 .*B1")])
+        expect(page.locator("main img")).to_have_count(0)
+
+
+def test_a_reader_sees_sizes_and_is_offered_no_changes(browser: Browser, aged: AgedCluster) -> None:
+    with aged.client(UPGRADED) as root:
+        token = root.users.add("anna", read=["shop/", "team/report"], write=["anna/"])
+        for name in ("anna/notes", "team/report", "team/secret/plans"):
+            root.write(name, b"12345")
+        with signed_in(browser, aged, UPGRADED, "anna", token) as page:
+            expect(page.get_by_role("row").filter(has_text="team/")).to_contain_text("5 bytes")
+            root.write("team/reports/old", b"123")
+            expect(page.get_by_role("row").filter(has_text="team/")).to_contain_text("8 bytes")
+            expect(page.get_by_role("link", name="Admin")).to_have_count(0)
+            assert page.evaluate("fetch('admin').then((answer) => answer.status)") == 403
+            for folder, name, offers in (("team", "report", 0), ("anna", "notes", 1)):
+                page.evaluate(f"location.hash = '#/file/{folder}/{name}'")
+                expect(page.get_by_role("heading", name=name)).to_be_visible()
+                panel = page.get_by_role("article")
+                expect(panel.get_by_role("button", name="Download")).to_be_visible()
+                expect(panel.get_by_role("link", name="Edit")).to_have_count(offers)
+                expect(panel.get_by_role("button", name="Delete")).to_have_count(offers)
+                expect(page.get_by_role("button", name="New file")).to_have_count(offers)
+                page.get_by_label(f"Select {name}", exact=True).check()
+                expect(page.get_by_role("group", name="Selection").get_by_text("Delete")).to_be_visible(
+                    visible=bool(offers)
+                )
