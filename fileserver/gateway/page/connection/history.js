@@ -76,7 +76,9 @@ export class History extends EventTarget {
     this.#waiting = [];
     if (cluster.keepsHistory) {
       const from = Math.max(1, this.#version - KEPT_CHANGES + 1);
-      const { body: log } = await this.#servers.request(`log?from=${from}`, { as: "json" });
+      const latest = await this.#servers.request(`log?from=${from}`, { as: "json", accept: [410] });
+      // The history is shorter than that if its changes are large, or after an upgrade.
+      const { body: log } = latest.ok ? latest : await this.#servers.request("log", { as: "json" });
       if (run !== this.#run) return;
       this.#keep(log.changes.map(withTimes).reverse());
       this.#version = this.changes[0]?.version ?? this.#version;
