@@ -77,10 +77,14 @@ def test_a_wrong_signature_is_a_refusal_of_nobody(site: tuple[Server, dict[str, 
 
 def test_names_stay_text(site: tuple[Server, dict[str, str]]) -> None:
     address = site[0].address()
-    with socket.create_connection((address.host, address.port)) as client:
-        client.sendall("read \u202e[red]%1B[2J/a\r\n".encode())
-        assert client.recv(100)
-    assert "\\u202e[red]%1B[2J/" in top(site, "--only", "folders").stdout.decode()
+
+    def appears() -> bool:  # Folders come from a sample.
+        with socket.create_connection((address.host, address.port)) as client:
+            client.sendall("read \u202e[red]%1B[2J/a\r\n".encode())
+            assert client.recv(100)
+        return "\\u202e[red]%1B[2J/" in top(site, "--only", "folders").stdout.decode()
+
+    until(appears)
 
 
 def test_others_than_admins_get_one_line(site: tuple[Server, dict[str, str]]) -> None:

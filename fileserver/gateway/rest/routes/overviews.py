@@ -31,7 +31,7 @@ SIZED_FILES_MAX: Final = 100_000
 
 async def rights(_request: Request, upstream: Upstream) -> Response:
     """Answer ``GET /rights``."""
-    found = (await upstream.ask(GetRights(), Status)).values
+    found: Mapping[str, Any] = (await upstream.ask(GetRights(), Status)).values
     return json_response({**found, "write": [_path(each.encode()) for each in found["write"]]}, "no-store")
 
 
@@ -53,7 +53,7 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
 async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | None) -> Response:
     """Answer ``GET /admin`` with what ``bin/fs top`` shows, the users and the quotas."""
     own = (await upstream.ask(Top(), Status)).values  # First, so that only admins make this server call others.
-    status = (await upstream.ask(GetStatus(), Status)).values
+    status: Mapping[str, Any] = (await upstream.ask(GetStatus(), Status)).values
     others = [each for each in status.get("servers", ()) if each["id"] != status["id"]]
     ask = partial(_ask_other, sign_in=principal_of(request).sign_in, tls=tls)
     answers = await asyncio.gather(*(ask(Address.parse(each["client"])) for each in others))
