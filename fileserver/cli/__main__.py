@@ -20,6 +20,8 @@ from fileserver.host.programs import as_typed
 
 LAB: Final = frozenset({"bench", "simulate", "torture"})
 """Programs that test and measure the file server."""
+_TASKS: Final = frozenset({"init", "join", "check", "recover"})
+"""The commands of ``bin/fileserver`` that run no server. Their exit status 0 means that they have finished."""
 
 
 def main() -> None:
@@ -30,7 +32,7 @@ def main() -> None:
 
 def run(name: str, typed_name: str) -> None:
     """Load and run a program. Its help shows ``typed_name``, the command that the user has typed."""
-    if name in {"start_cluster", "fileserver"}:
+    if name == "start_cluster" or (name == "fileserver" and _TASKS.isdisjoint(sys.argv[1:2])):
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, lambda *_: os._exit(0))
     at_interrupt = signal.getsignal(signal.SIGINT)

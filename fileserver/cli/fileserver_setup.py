@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import click
 
-from fileserver.cli.common import PathOption, explain, fail
+from fileserver.cli.common import PathOption, ended_as_by_interrupt, explain, fail
 from fileserver.cli.units import WholeDuration
 from fileserver.client.authority import fingerprint
 from fileserver.client.options import read_token
@@ -36,6 +36,7 @@ from raftnode.network.tls.files import CertificateError
 from raftnode.storage.errors import StorageError
 
 TOKEN_VARIABLE: Final = "QUINTET_JOIN_TOKEN"
+EXIT_INTERRUPTED: Final = 1
 
 
 def _check_listen(_context: click.Context, _option: click.Parameter, listen: str | None) -> str | None:
@@ -208,7 +209,10 @@ def _starter(directory: Path, listen: str | None, *, as_service: bool) -> Callab
 def _explained(directory: Path) -> Iterator[None]:
     """End the program with one line if the machine can't be prepared."""
     try:
-        yield
+        with ended_as_by_interrupt():
+            yield
+    except KeyboardInterrupt:
+        fail(f"interrupted while preparing {directory}: run this command again", EXIT_INTERRUPTED)
     except (SetupError, ConfigError, CertificateError, StorageError) as error:
         fail(str(error).replace("members invite", as_typed("bin/fs members invite")))
     except PermissionError as error:

@@ -4,6 +4,8 @@ import errno
 import fcntl
 import os
 import shutil
+import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -11,8 +13,11 @@ from hashlib import sha256
 
 import pytest
 
+from fileserver.config import Address
+from fileserver.model.join_tokens import JoinToken
 from fileserver.setup import founding
 from tests.support.prepared_servers import Site
+from tests.support.processes import Process
 from tests.support.programs import invoke, one_line
 
 
@@ -104,6 +109,25 @@ def test_no_server_starts_after_a_crash_until_init_has_run_again(site, machine):
     assert "run that command again" in one_line(invoke("fileserver", "--dir", machine.directory))
     assert b"admin token" in machine.prepare("init").stdout
     assert (machine.directory / "ca.pem").read_bytes() != site.tls.ca.read_bytes()
+
+
+@pytest.mark.usefixtures("new_processes")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_join_fails_and_leaves_nothing(machine, number):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(60)
+        token = JoinToken(bytes(16), bytes(28), (Address(*silent.getsockname()),)).text()
+        options = "--dir", str(machine.directory), "--host", "127.0.0.1", "--port", str(machine.port)
+        # The tests may run as a background job, whose children ignore SIGINT.
+        code = "import signal, fileserver.cli.__main__ as m; signal.signal(2, signal.default_int_handler); m.main()"
+        with Process(
+            [sys.executable, "-c", code, "fileserver", "join", token, *options], stderr=subprocess.PIPE
+        ) as job:
+            with silent.accept()[0]:
+                job.send_signal(number)
+            (line,) = job.communicate(timeout=60)[1].decode().splitlines()
+    assert (job.returncode, machine.directory.exists()) == (1, False)
+    assert line == f"interrupted while preparing {machine.directory}: run this command again"
 
 
 def test_two_at_once(machine):
