@@ -18,6 +18,7 @@ import fcntl
 import os
 import re
 import shutil
+import stat
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -54,17 +55,28 @@ def prepared(directory: Path) -> ClusterConfig | None:
     if not directory.exists():
         return None
     names = sorted(path.name for path in directory.iterdir() if not _is_harmless(path.name))
-    if not names or UNFINISHED_NAME in names:
+    if not names:
+        return None
+    if UNFINISHED_NAME in names:
+        # The next attempt deletes keys and data, so a file of somebody else mustn't pass for the marker.
+        marker = (directory / UNFINISHED_NAME).lstat()
+        is_marker = stat.S_ISREG(marker.st_mode) and not marker.st_size
+        if foreign := [name for name in names if not (is_marker if name == UNFINISHED_NAME else _is_ours(name))]:
+            raise _in_use(directory, foreign[0])
         return None
     try:
         config = load_config(directory / CONFIG_NAME) if CONFIG_NAME in names else None
     except ConfigError as error:
         raise SetupError(f"{error}; correct the file, or choose another --dir") from error
     if config is None or not config.authority_key or len(config.servers) != 1:
-        raise SetupError(f"{directory} is in use, since it has {names[0]}: move it away, or choose another --dir")
+        raise _in_use(directory, names[0])
     if stop_reason.read(data_directory(config)) is StopReason.LEFT_CLUSTER:
         raise SetupError(f"the server in {directory} was removed from its cluster: move the directory away first")
     return config
+
+
+def _in_use(directory: Path, name: str) -> SetupError:
+    return SetupError(f"{directory} is in use, since it has {name}: move it away, or choose another --dir")
 
 
 def data_directory(config: ClusterConfig) -> Path:

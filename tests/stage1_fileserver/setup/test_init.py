@@ -78,6 +78,16 @@ def test_a_used_directory_stays_as_it_is(machine, name):
     assert contents(machine.directory) == {machine.directory / name: b"1 127.0.0.1 8080"}
 
 
+@pytest.mark.parametrize("files", [{"unfinished": "notes"}, {"unfinished": "", "holiday.jpg": ""}])
+def test_a_file_that_happens_to_be_named_like_the_marker(machine, files):
+    machine.directory.mkdir()
+    for name, text in {"ca.key": "of another authority", **files}.items():
+        (machine.directory / name).write_text(text)
+    before = contents(machine.directory)
+    assert f"is in use, since it has {[*files][-1]}" in one_line(machine.prepare("init"))
+    assert contents(machine.directory) == before
+
+
 @pytest.mark.parametrize(
     ("options", "why"),
     [
