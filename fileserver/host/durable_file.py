@@ -13,7 +13,7 @@ def write_durably(path: Path, text: str, mode: int = 0o666) -> None:
     temporary = path.with_suffix(".tmp")
     try:
         temporary.unlink(missing_ok=True)  # One that a crash has left may have another mode.
-        with open(temporary, "w", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        with open(temporary, "x", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             file.write(text)
             file.flush()
             os.fsync(file.fileno())

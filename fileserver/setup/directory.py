@@ -95,7 +95,7 @@ def preparing(directory: Path) -> Iterator[None]:
     filesystem = OsFileSystem()
     with ExitStack() as lock, ExitStack() as undo:
         for each in reversed([path for path in (directory, *directory.parents) if not path.exists()]):
-            each.mkdir(mode=0o700 if each == directory else 0o777, exist_ok=True)
+            each.mkdir(mode=0o700 if each == directory else 0o755, exist_ok=True)
             undo.callback(_remove_if_empty, each)
             filesystem.flush_directory(each.parent)
         descriptor = os.open(directory, os.O_RDONLY)
@@ -114,6 +114,7 @@ def preparing(directory: Path) -> Iterator[None]:
         filesystem.flush_directory(directory)
         _clear(directory)
         yield
+        _close_to_others(directory)
         filesystem.flush_directory(directory)
         marker.unlink()
         undo.pop_all()
@@ -124,11 +125,19 @@ def write_settings(config: ClusterConfig, authorities: str, authority_key: str) 
     """Write all files but the server's data, and make its empty directory. Raises OSError, CertificateError."""
     from fileserver.server.certificates.renewal import renew_if_due  # noqa: PLC0415 - it takes time and memory
 
-    write_durably(config.directory / AUTHORITY_NAME, authorities)
+    write_durably(config.directory / AUTHORITY_NAME, authorities, mode=0o644)
     write_durably(config.directory / AUTHORITY_KEY_NAME, authority_key, mode=0o600)
     renew_if_due(config, config.servers[0].server_id, time.time())
-    write_durably(config.directory / CONFIG_NAME, config.to_json())
+    write_durably(config.directory / CONFIG_NAME, config.to_json(), mode=0o644)
     data_directory(config).mkdir(mode=0o700)
+
+
+def _close_to_others(directory: Path) -> None:
+    """Keep other users from replacing ``ca.pem``. With an authority of their own, they could pose as a server."""
+    mode = stat.S_IMODE(directory.stat().st_mode)
+    if mode & stat.S_IWOTH and not mode & stat.S_ISVTX:
+        with suppress(PermissionError):  # A container's volume belongs to root, and has no other users.
+            directory.chmod(mode & ~(stat.S_IWGRP | stat.S_IWOTH))
 
 
 def _clear(directory: Path) -> None:

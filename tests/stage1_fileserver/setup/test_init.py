@@ -51,6 +51,19 @@ def test_what_init_prints_and_writes(machine):
     assert invoke("fileserver", "check", machine.directory).returncode == 0
 
 
+@pytest.mark.parametrize("exists", [False, True])
+def test_other_users_cannot_replace_the_authority_whatever_the_umask(machine, exists):
+    before = os.umask(0)
+    try:
+        if exists:
+            (machine.directory / "deeper").mkdir(parents=True)
+        assert machine.prepare("init", "--dir", machine.directory / "deeper").returncode == 0
+    finally:
+        os.umask(before)
+    paths = *machine.directory.glob("*/*"), machine.directory / "deeper", *(() if exists else (machine.directory,))
+    assert [path for path in paths if path.stat().st_mode & 0o022] == []
+
+
 def test_the_certificate_names_the_aliases(machine):
     assert b"'files:80' is not a host" in machine.prepare("init", "--alias", "files:80").stderr
     assert machine.prepare("init", "--alias", "files.example.com").returncode == 0
