@@ -117,6 +117,12 @@ def test_mistakes(machine, options, why):
     assert why in one_line(done)
 
 
+def test_a_token_in_the_place_of_its_file_is_not_quoted(machine):
+    token = JoinToken(bytes(16), bytes(28), (Address.parse(machine.address),)).text()
+    why = one_line(machine.prepare("join", "--token-file", token))
+    assert ("no such file" in why, token in why) == (True, False)
+
+
 def test_a_full_disk_leaves_nothing(machine, monkeypatch):
     def full(*_):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
