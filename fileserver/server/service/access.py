@@ -49,6 +49,7 @@ AuditLog: TypeAlias = Callable[[str, dict[str, str]], None]
 """Records an event and its details, which never include tokens or content."""
 
 _WRONG_TOKEN: Final = Denied(Reason.WRONG_TOKEN)
+_SECRET_BYTES_MIN: Final = 16
 
 
 def is_operator(caller: Caller) -> bool:
@@ -116,7 +117,7 @@ class AccessControl:
             caller.author = Author(query.name, credential)
             self._record("signed in", caller, caller.author)
         else:
-            self._record("sign-in failed", caller, caller.author, user=query.name)
+            self._record("sign-in failed", caller, caller.author, user=self._unless_secret(query.name))
             self._failed_sign_ins.append(caller)
         return bool(credential)
 
@@ -129,7 +130,11 @@ class AccessControl:
 
     def record_wrong_signature(self, caller: Caller, name: Name, address: bytes) -> None:
         """Record that the gateway has refused an S3 client."""
-        self._record("sign-in failed", caller, None, user=name, address=address)
+        self._record("sign-in failed", caller, None, user=self._unless_secret(name), address=address)
+
+    def _unless_secret(self, name: Name) -> Name:
+        """Return the name of a failed sign-in, unless it may be a token or key: people swap the two fields."""
+        return name if len(name) < _SECRET_BYTES_MIN or name in self._store.users.by_name else b""
 
     def answer_failed_sign_ins(self) -> None:
         """Answer the sign-ins that failed before the last call. Call this once a second, to slow down guessing."""

@@ -517,3 +517,15 @@ def test_a_client_whose_token_was_replaced_is_told_so(anna: Client, root: Client
     for request in (b"read conf/a", b"list conf/", b"write conf/b/c 1\r\nx\r\n"):
         assert ask(anna, request) == WRONG_TOKEN
     assert ask(anna, b"begin\r\ndelete conf/b/c\r\ncommit\r\n").endswith(WRONG_TOKEN[:-2] + b" conf/b/c\r\n")
+
+
+def test_a_token_in_the_place_of_the_user_is_not_audited(
+    root: Client, events: list[tuple[str, dict[str, str]]]
+) -> None:
+    name = b"somebody-with-a-long-name"
+    ask(root, user(b"add-user", name, b"read conf/"))
+    events.clear()
+    for given in (b"token-of-" + name, name, b"nobody"):
+        ask(client := Client(root.server), b"auth %b %b" % (given, name))
+        root.service.access.record_wrong_signature(client.conversation, given, b"")
+    assert [details["user"] for _, details in events] == ["", "", name.decode(), name.decode(), "nobody", "nobody"]
