@@ -51,6 +51,7 @@ PAGE_BYTES: Final = 256 * 1024
 COLLECTED_MAX: Final = 4
 """How many lists and logs are produced at a time. Protocols collect them in memory to learn their size."""
 DUMPS_MAX: Final = 4
+"""Backups count separately, so that users who may only read a folder can't prevent them."""
 SAVED_BYTES_MAX: Final = 1 << 30
 """How much memory all dumps together may take for old content."""
 _HALF_PAGE_ITEMS: Final = PAGE_ITEMS // 2
@@ -85,7 +86,7 @@ class Streams:
         self._store: Final = backend.store
         self._access: Final = access
         self._queue: Final[list[Caller]] = []  # The first `COLLECTED_MAX` are being served.
-        self._dumps: Final[list[StoreView]] = []
+        self._dumps: Final[dict[StoreView, bool]] = {}  # Whether each is a backup.
         self._open: Final[dict[Stream, Caller]] = {}
         backend.store.on_unloaded = self._end_all
 
@@ -224,7 +225,7 @@ class Streams:
         return None
 
     def _dump(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> Stream:
-        if len(self._dumps) >= DUMPS_MAX:
+        if [*self._dumps.values()].count(query.with_settings) >= DUMPS_MAX:
             yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
             return
         store, clock_us = self._store, self._backend.clock_us()
@@ -239,7 +240,7 @@ class Streams:
         has_origins = query.with_origins and store.cluster_version >= VERSION_4
         index = store.kept.index if query.with_kept else RowIndex()
         view, kept = store.view(prefixes), DumpView(index, clock_us, with_origins=has_origins)
-        self._dumps.append(view)
+        self._dumps[view] = query.with_settings
         try:
             version, count = store.version, sum(map(store.count, prefixes)) + settings.rows
             text = (yield from _joined(caller, settings.lines())) if query.with_settings else b""
@@ -300,8 +301,7 @@ class Streams:
 
     def _end_dump(self, view: StoreView) -> None:
         view.close()
-        if view in self._dumps:
-            self._dumps.remove(view)
+        self._dumps.pop(view, None)
 
     def limit_memory(self) -> None:
         """End the dumps that take the most memory until the others take little enough. Call this regularly."""

@@ -7,6 +7,7 @@ import pytest
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.users import hash_token
 from fileserver.protocol.grammar import RULES
+from fileserver.server.service.streams import DUMPS_MAX
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
 
 FILES = (b"conf", b"conf/a", b"conf/b/c", b"conf2", b"other")
@@ -529,3 +530,25 @@ def test_a_token_in_the_place_of_the_user_is_not_audited(
         ask(client := Client(root.server), b"auth %b %b" % (given, name))
         root.service.access.record_wrong_signature(client.conversation, given, b"")
     assert [details["user"] for _, details in events] == ["", "", name.decode(), name.decode(), "nobody", "nobody"]
+
+
+def begin_long_dump(client: Client, request: bytes) -> None:
+    """Ask for a dump, and read none of it."""
+    client.sends(request + b"\r\n")
+    client.server.complete_all()
+
+
+@pytest.fixture
+def many_files(root: Client) -> None:
+    """More than a server sends before the client reads."""
+    for number in range(40):
+        ask(root, b"write conf/%d 100000\r\n%b\r\n" % (number, bytes(100_000)))
+    ask(root, b"write conf/last 6\r\nsecret\r\n")
+
+
+@pytest.mark.usefixtures("many_files", "anna")
+def test_slow_dumps_of_a_folder_do_not_prevent_a_backup(root: Client) -> None:
+    for _ in range(DUMPS_MAX):
+        begin_long_dump(signed_in(root.server, b"anna"), b"dump conf/")
+    assert ask(root, b"dump").startswith(b"ERR_BUSY")
+    assert ask(root, b"backup").endswith(b"END\r\n")
