@@ -33,7 +33,7 @@ from fileserver.model.queries import (
     StreamQuery,
 )
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import LIST
+from fileserver.model.users import LIST, Rights
 from fileserver.model.versions import VERSION_4
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
@@ -77,6 +77,14 @@ Stream: TypeAlias = Generator[StreamItem | Error | None, None, None]
 _Collected: TypeAlias = ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules
 
 
+def _dumped_prefixes(rights: Rights, query: Dump) -> tuple[Name, ...]:
+    """Return the prefixes of the files that a client with these rights gets."""
+    if not query.with_settings:
+        return rights.readable(query.prefix)
+    is_allowed = rights.may_back_up_keys if query.with_keys else rights.may_back_up
+    return (query.prefix,) if is_allowed else ()
+
+
 class Streams:
     """The streams of one server's clients."""
 
@@ -113,13 +121,10 @@ class Streams:
         caller.account.cost += _OPENING_COST
         rights = self._access.rights(caller)
         subject = query.name if isinstance(query, ListVersions | FindInstant) else query.prefix
-        prefixes = rights.readable(subject)
+        prefixes = _dumped_prefixes(rights, query) if isinstance(query, Dump) else rights.readable(subject)
         if isinstance(query, ListFiles) and query.at is None and self._access.may_use_public(caller, LIST, subject):
             prefixes = (subject,)
         is_file = isinstance(query, ListVersions) or (isinstance(query, FindInstant) and not query.is_prefix)
-        if isinstance(query, Dump) and query.with_settings:
-            is_allowed = rights.may_back_up_keys if query.with_keys else rights.may_back_up
-            prefixes = (subject,) if is_allowed else ()
         if self._store.unfinished_import is not None:
             yield IMPORTING
         elif not prefixes or (is_file and prefixes != (subject,)):
@@ -248,6 +253,11 @@ class Streams:
             known = None if query.known is None else KnownContent(query.known)
             limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
             while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:
+                # The client decides how long a dump takes, so it may have lost its permission since the last page.
+                allowed = _dumped_prefixes(self._access.rights(caller), query)
+                if allowed != prefixes and not all(each.startswith(allowed) for each in prefixes):
+                    yield self._access.deny(caller, "dump", query.prefix)
+                    return
                 if not files:  # An empty page lets the turn end among many newer files.
                     caller.account.cost += ITEM_COST * _HALF_PAGE_ITEMS
                     yield FilePage([], 0)

@@ -552,3 +552,17 @@ def test_slow_dumps_of_a_folder_do_not_prevent_a_backup(root: Client) -> None:
         begin_long_dump(signed_in(root.server, b"anna"), b"dump conf/")
     assert ask(root, b"dump").startswith(b"ERR_BUSY")
     assert ask(root, b"backup").endswith(b"END\r\n")
+
+
+@pytest.mark.usefixtures("many_files")
+@pytest.mark.parametrize(("permission", "dump"), [(b"read conf/", b"dump"), (b"backup", b"backup")])
+@pytest.mark.parametrize("change", ["removed", "restricted", "extended"])
+def test_a_dump_ends_with_its_permission(root: Client, permission: bytes, dump: bytes, change: str) -> None:
+    assert ask(root, user(b"add-user", b"eve", permission)) == OK
+    begin_long_dump(eve := signed_in(root.server, b"eve"), dump)
+    settings = b"read other" if change == "restricted" else permission + b"\nread "
+    request = b"remove-user eve" if change == "removed" else b"change-user eve %d\r\n%b" % (len(settings), settings)
+    assert ask(root, request) == OK
+    received = eve.takes_all()
+    assert (b"secret" in received) == received.endswith(b"END\r\n") == (change == "extended")
+    assert (b"\r\nERR_DENIED" in received) == (change != "extended")
