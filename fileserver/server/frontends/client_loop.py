@@ -92,6 +92,7 @@ class ClientLoop:
         self._is_stopping = False
         self._from_address: Final[Counter[str]] = Counter()  # Connections, if there is a limit.
         self._one_ended = trio.Event()
+        service.activity.count_bytes = self._count_bytes
 
     @property
     def connections(self) -> int:
@@ -153,7 +154,6 @@ class ClientLoop:
         # A system call leaves the processor's caches cold, so the requests are handled after all of these calls.
         for connection, data in self._receive(ready):
             connection.received_at, conversation = now, connection.conversation
-            conversation.tally.size_bytes += len(data)
             conversation.receive(data)
             if conversation.input.is_unparsed or not data:  # The conversation may not want more.
                 self._updated.append(connection.fd)
@@ -203,7 +203,6 @@ class ClientLoop:
             if not data:
                 break
             has_come, connection.received_at = True, self._now
-            conversation.tally.size_bytes += len(data)
             conversation.receive(data)
         self._updated.append(connection.fd)
         return has_come
@@ -248,7 +247,6 @@ class ClientLoop:
                     self._drop(connection)
                     continue
                 output.sent(size)
-                conversation.tally.size_bytes += size
                 if size or not connection.mask & WRITABLE:
                     connection.sent_at = self._now
             if output.is_closed and not output.unsent_bytes:
@@ -362,6 +360,7 @@ class ClientLoop:
 
     def _drop(self, connection: SocketConnection) -> None:
         """Close the socket and forget the connection."""
+        connection.count_bytes()
         connection.conversation.lose()
         self._poller.unregister(connection.fd)
         del self._connections[connection.fd]
@@ -371,6 +370,10 @@ class ClientLoop:
                 del self._from_address[connection.counted_address]
         connection.socket.close()
         self._one_ended.set()
+
+    def _count_bytes(self) -> None:
+        for connection in self._connections.values():
+            connection.count_bytes()
 
     # Timeouts
 

@@ -261,7 +261,8 @@ class Conversation(Generic[RequestT]):
 
     def _complete(self, reply: Reply) -> None:
         """Send the replies to the group in flight, and go on to the next one."""
-        self._in_flight, self.tally.proposals = 0, ()
+        self._in_flight = 0
+        self.tally.proposals = ()
         self.output.add(reply)
         if self.input.is_unparsed or self.input.requests or self._long_reply or self._last_reply is not None:
             self.resume()

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import fcntl
 import socket
+import struct
 import sys
 import termios
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -16,6 +18,8 @@ from raftnode.eventloop.polling import READABLE
 from raftnode.network.tls.tls_socket import TlsSocket
 
 ClientSocket: TypeAlias = socket.socket | TlsSocket
+_TRANSFERRED: Final = struct.Struct("120xQQ")
+"""``tcpi_bytes_acked`` and ``tcpi_bytes_received`` in Linux's ``tcp_info``."""
 
 
 class SocketConnection:
@@ -40,12 +44,24 @@ class SocketConnection:
         """When the client last took some of the output."""
         self.queued_bytes = 0
         """How much of the output was in the system's buffers at the last check."""
+        self._counted_bytes = 0
+        self._counted_at = (-1.0, -1.0)
         self.counted_address = ""
         """Where the client comes from, if connections from there are counted."""
         self.is_relayed = False
         """Whether the gateway is the client. It enforces its own timeouts; its buffering hides client progress."""
         self.linger_until: float | None = None
         """When to close the socket, after the last reply."""
+
+    def count_bytes(self) -> None:
+        """Add the new traffic to the tally. The kernel counts it anyway, so requests needn't."""
+        if (active_at := (self.received_at, self.sent_at)) != self._counted_at and sys.platform == "linux":
+            self._counted_at = active_at
+            with suppress(OSError, struct.error):  # The gateway's connections aren't TCP.
+                info = self.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TRANSFERRED.size)
+                total_bytes = sum(_TRANSFERRED.unpack(info))
+                self.conversation.tally.size_bytes += total_bytes - self._counted_bytes
+                self._counted_bytes = total_bytes
 
     def check_progress(self, now: float) -> None:
         """Notice that the client reads: it may take minutes to empty the system's buffers before more can be sent."""

@@ -10,6 +10,8 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import sha256
 from heapq import nlargest
+from itertools import chain
+from operator import attrgetter
 from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -30,9 +32,10 @@ LOCKS_MAX: Final = 200
 """These three limit the answer."""
 _FOLDER_LEVELS: Final = 2
 _FOLDER_BYTES_MAX: Final = 200
-_SAMPLES_PER_STEP: Final = 8
-"""Each time that this many more requests have been sampled in a second, one more batch is skipped on average."""
-_SKIPPED_MAX: Final = 64
+_SAMPLES_MAX: Final = 4
+"""Of one pass. After this many in a second, each further sample makes the gaps between sampled passes longer."""
+_SKIPPED_MAX: Final = 200
+_queries_of: Final = attrgetter("tally.queries")
 
 _KeyT = TypeVar("_KeyT", Who, Name)
 
@@ -64,6 +67,8 @@ class Activity:
         self._seconds: Final = deque([self._new_second()])
         self._holders: dict[bytes, Who] = {}  # By lease.
         self._random: Final = Random(0)
+        self.count_bytes: Callable[[], None] = lambda: None
+        """Set by the owner of the sockets. It adds their traffic to the tallies."""
         self.until_sample = 1
         """The service counts this down for each pass with requests, and calls `sample` at 0."""
         self._weight = 1
@@ -101,6 +106,7 @@ class Activity:
 
     def collect_all(self) -> None:
         """Bring all counts up to date."""
+        self.count_bytes()
         for caller in self._callers:
             tally = caller.tally
             if tally.size_bytes or tally.reads or tally.changes or tally.others:
@@ -113,11 +119,13 @@ class Activity:
 
     def sample(self, proposals: Iterable[Proposal], readers: Iterable[Caller]) -> None:
         """Credit the requests of a pass to their folders, on behalf of the passes that were skipped."""
-        for request in (*proposals, *(query for caller in readers for query in caller.tally.queries)):
-            self._add_to_folder(request, self._weight)
-            self._sampled += 1
+        requests = [*proposals, *chain.from_iterable(map(_queries_of, readers))]
+        step = 1 + len(requests) // _SAMPLES_MAX
+        for request in requests[int(self._random.random() * step) :: step]:
+            self._add_to_folder(request, self._weight * step)
+        self._sampled += len(requests)
         # A fixed step could miss every request to one folder, if a client uses its folders in turn.
-        skipped = min(self._sampled // _SAMPLES_PER_STEP, _SKIPPED_MAX)
+        skipped = min(max(self._sampled - _SAMPLES_MAX, 0), _SKIPPED_MAX)
         self.until_sample = self._weight = 1 + int(self._random.random() * (2 * skipped + 1))
 
     def add_upload(self, proposal: Proposal) -> None:

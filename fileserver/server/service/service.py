@@ -272,7 +272,8 @@ class Service:
                         caller.tally.lease = each.lease
         tally = caller.tally
         tally.changes += len(proposals)
-        tally.began_us, tally.proposals = self.scheduler.pass_us, proposals
+        tally.began_us = self.scheduler.pass_us
+        tally.proposals = proposals
         if size > PIECE_BYTES and len(proposals) == 1:
             caller.account.cost += work
             self.stagings.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])

@@ -72,6 +72,10 @@ class TlsSocket:
         """See :class:`socket.socket`."""
         return self._socket.getsockname()
 
+    def getsockopt(self, level: int, option: int, size: int) -> bytes:
+        """See `socket.socket`."""
+        return self._socket.getsockopt(level, option, size)
+
     def fileno(self) -> int:
         """Return the file descriptor."""
         return self._socket.fileno()

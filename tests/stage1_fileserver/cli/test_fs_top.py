@@ -62,6 +62,20 @@ def test_an_http_client_has_its_own_address_and_only_a_proven_user(site: tuple[S
     assert "anna" not in clients_of(site, "line"), "the gateway's own requests don't count again"
 
 
+def test_bytes_count_in_both_directions_even_after_the_client_has_left(site: tuple[Server, dict[str, str]]) -> None:
+    address = site[0].address()
+
+    def appears() -> bool:
+        with socket.create_connection((address.host, address.port)) as client, client.makefile("rb") as replies:
+            client.sendall(b"client visitor\r\nwrite shop/b 100000\r\n%b\r\nread shop/b\r\n" % bytes(100_000))
+            assert len([replies.readline() for _ in range(4)][-1]) == 100_002
+        lines = map(json.loads, top(site, "--once", "--json").stdout.splitlines())
+        sizes = [it["bytes_per_second"] / (it["requests_per_second"] or 1) for it in lines if it["name"] == "visitor"]
+        return sizes == [pytest.approx(100_000, rel=0.1)]
+
+    until(appears)
+
+
 def test_a_wrong_signature_is_a_refusal_of_nobody(site: tuple[Server, dict[str, str]]) -> None:
     with s3_client(site[0].address(port="s3").port, "anna", "wrong") as s3:
 

@@ -101,11 +101,12 @@ def test_protocols_watches_and_mounts_are_told_apart() -> None:
 
 def test_folders_that_are_used_in_turn_get_their_shares() -> None:
     client = Client()
-    for _ in range(1000):
-        for request in (b"read a/b/c/d\r\n", b"read a/b/e\r\n", b"stat a/x\r\n", b"read a/b/f\r\n"):
+    for _ in range(10):
+        for request in (b"read a/b/c/d\r\n", b"read a/b/e\r\n", b"stat a/x\r\n", b"read a/b/f\r\n") * 100:
             client.asks(request)
+        wait(client.server, 1)
     rates = {each["folder"]: each["requests_per_second"] for each in picture_of(client.server)["folders"]}
-    assert rates == pytest.approx({"a/b/": 3000, "a/": 1000}, rel=0.3)
+    assert rates == pytest.approx({"a/b/": 300, "a/": 100}, rel=0.3)
 
 
 def test_a_flood_stands_out_among_any_number_of_clients_in_bounded_memory() -> None:
