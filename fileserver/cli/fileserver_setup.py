@@ -19,6 +19,7 @@ import click
 from fileserver.cli.common import PathOption, ended_as_by_interrupt, explain, fail
 from fileserver.cli.units import WholeDuration
 from fileserver.client.authority import fingerprint
+from fileserver.client.errors import BadRequestError
 from fileserver.client.options import read_token
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.config.addresses import DEFAULT_PORT, LAST_PORT, is_host
@@ -239,13 +240,14 @@ def _authority(config: ClusterConfig) -> bytes:
 
 
 def _admin_token(file: str | None) -> str:
+    from fileserver.client.chosen_secrets import check_secret  # noqa: PLC0415
     from fileserver.client.users import random_token  # noqa: PLC0415
 
     try:
         if not (token := random_token() if file is None else read_token(file)):
             raise SetupError(f"--admin-token-file: {file} is empty")
-        return token
-    except ValueError as error:
+        return token if file is None else check_secret(token, is_key=False)
+    except (ValueError, BadRequestError) as error:
         raise SetupError(f"--admin-token-file: {error}") from error
 
 

@@ -117,6 +117,19 @@ def test_mistakes(machine, options, why):
     assert why in one_line(done)
 
 
+@pytest.mark.parametrize(
+    ("token", "status"), [("admin", 2), ("0" * 40, 2), ("c5e1b7 09d4f2a8e63b71f0", 2), ("c5e1b709d4f2a8e63b71f0", 0)]
+)
+def test_a_chosen_admin_token_has_to_be_strong(machine, tmp_path, token, status):
+    (tmp_path / "token").write_text(f"{token}\n")
+    done = machine.prepare("init", "--admin-token-file", tmp_path / "token")
+    assert (done.returncode, machine.directory.exists(), b"openssl rand" in done.stderr) == (
+        status,
+        not status,
+        bool(status),
+    )
+
+
 def test_a_token_in_the_place_of_its_file_is_not_quoted(machine):
     token = JoinToken(bytes(16), bytes(28), (Address.parse(machine.address),)).text()
     why = one_line(machine.prepare("join", "--token-file", token))
