@@ -25,6 +25,7 @@ from fileserver.client import Client, NotAppliedError
 from fileserver.client.authority import fetch_chain, fingerprint
 from fileserver.config import Address
 from fileserver.config.addresses import is_loopback
+from fileserver.host.programs import as_typed
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
@@ -101,13 +102,16 @@ def _confirmed_authority(servers: Sequence[Address], expected: str | None, secon
     if not chain:
         if expected:
             fail(f"{server} doesn't use TLS, so it has no fingerprint: check that this is the cluster's client port")
+        if _stored_authorities(server):  # Anybody in the network can answer without TLS, and would get the token.
+            advice = as_typed("if you have switched it off, run bin/fs logout first")
+            fail(f"{server} answers without TLS, but used it at the last login: {advice}")
         return None
     if len(chain) == 1:
         fail(f"{server} doesn't send the certificate of its authority: name that file with --ca")
     found, text = fingerprint(chain[-1]), ssl.DER_cert_to_PEM_cert(chain[-1])
     if expected and found != expected:
         fail(f"the authority of {server} has the fingerprint {found}, not {expected}: this is another cluster")
-    if not expected and not _is_trusted_already(server, text):
+    if not expected and text not in _stored_authorities(server):
         unknown = f"the authority of {server} is unknown, and has the fingerprint {found}"
         if not is_terminal(sys.stdin):
             fail(f"{unknown}: if that is your cluster's, pass it with --fingerprint, or name the authority with --ca")
@@ -130,12 +134,12 @@ def _first_chain(servers: Sequence[Address], seconds: float) -> tuple[Address, l
     raise NotAppliedError(f"no server can be reached ({'; '.join(failures)})")
 
 
-def _is_trusted_already(server: Address, authority: str) -> bool:
-    """Return whether the stored login has this authority for this server, as when only the token is new."""
+def _stored_authorities(server: Address) -> str:
+    """Return the authorities that the stored login trusts for this server, in PEM; empty if there are none."""
     with suppress(ValueError):
         if (old := login_file.load()) and old.tls and server in old.servers:
-            return authority in old.tls.read().ca
-    return False
+            return old.tls.read().ca
+    return ""
 
 
 def _checked(new: Login, token_file: str | None, timeout: float) -> Login:

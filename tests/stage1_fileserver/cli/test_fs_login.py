@@ -14,6 +14,8 @@ from fileserver.config import Address
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
+from fileserver.server.certificates.authority import LASTING, Authority
+from raftnode.network.tls.files import TlsFiles
 from tests.support.programs import Run, invoke, one_line
 from tests.support.standalone import standalone_server
 
@@ -65,6 +67,15 @@ def test_options_and_variables_take_precedence(anna: Path, monkeypatch: pytest.M
     assert "the token of root is missing" in one_line(invoke("fs", "--user", "root", "read", "b"))
     monkeypatch.setenv("QUINTET_TOKEN", "two words")
     assert "white space" in one_line(invoke("fs", "list"))
+
+
+def test_a_server_that_had_tls_gets_no_token_without_it(alone: Address, anna: Path, stored: Path) -> None:
+    login_file.save(Login((alone,), tls=TlsFiles(), user="anna", token="old"), Authority.new("a", LASTING).pem.cert)
+    before = stored.read_bytes()
+    login = "login", str(alone), "--user", "anna", "--token-file", str(anna)
+    assert "answers without TLS, but used it at the last login" in one_line(invoke("fs", *login))
+    assert stored.read_bytes() == before
+    assert (invoke("fs", "logout").returncode, invoke("fs", *login).returncode) == (0, 0)
 
 
 def test_other_servers_never_get_the_token(alone: Address, anna: Path, monkeypatch: pytest.MonkeyPatch) -> None:
