@@ -145,8 +145,13 @@ class DirectorySource(Source):
     def _damaged(self, record: Record, why: str) -> DamagedContent:
         """Change the file's time, which all of its hard links share, so that no later backup links to it."""
         try:
-            with suppress(FileNotFoundError, NotADirectoryError):
-                os.utime(record.path, (0, 0), dir_fd=self.descriptor, follow_symlinks=False)
+            with suppress(FileNotFoundError, NotADirectoryError), ExitStack() as stack:
+                # Root may check a backup of another user, whose symbolic links must not lead to root's files.
+                folder, (*parents, name) = self.descriptor, record.path.split(b"/")
+                for each in parents:
+                    folder = os.open(each, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder)
+                    stack.callback(os.close, folder)
+                os.utime(name, (0, 0), dir_fd=folder, follow_symlinks=False)
         except OSError:
             why += "; remove it from the latest backup, so that the next one fetches it again"
         return DamagedContent([f"{record.path.decode(errors='replace')} {why}"])

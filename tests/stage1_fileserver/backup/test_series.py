@@ -184,6 +184,16 @@ def test_rot_is_found_and_then_fetched_again(client: Client, tmp_path: Path, nam
     assert check(back_up(client, tmp_path).path).files == 2
 
 
+def test_a_check_changes_no_file_outside_the_backup(client: Client, tmp_path: Path) -> None:
+    first = back_up(client, tmp_path / "backups").path
+    outside = (first / "files/t").rename(tmp_path / "outside")
+    (first / "files/t").symlink_to(outside)
+    (outside / "a").write_text("something else")
+    with pytest.raises(BadBackup, match="files/t/a is damaged"):
+        check(first)
+    assert (outside / "a").stat().st_mtime > 0
+
+
 def test_the_same_name_version_and_size_in_another_cluster_is_other_content(tmp_path: Path) -> None:
     for content in (b"a" * 200_000, b"b" * 200_000):
         with new_cluster() as client:
