@@ -58,6 +58,11 @@ def test_a_server_that_only_the_leader_cannot_reach() -> None:
     assert "no contact with the leader" in verdict({}, {}, {}, members={3: {"alive": False}}).obstacles[0]
 
 
+def test_a_silent_server_without_a_vote_may_be_left_by_an_interrupted_join() -> None:
+    assert "bin/fs members remove 3" in verdict({}, {}, DOWN, members={3: LEARNER}).obstacles[0]
+    assert "members remove" not in verdict({}, {}, DOWN).obstacles[0]
+
+
 def test_followers_may_not_have_noticed_that_the_leader_has_died() -> None:
     assert "which doesn't answer as the leader" in verdict(DOWN, {}, {}, without=[1]).obstacles[1]
 

@@ -70,7 +70,10 @@ def _why_silent(member: Status, rows: Sequence[Row]) -> str:
     row = next((row for row in rows if row.server_id == member["id"]), None)
     if row is not None and row.answers:
         return f"{server} isn't running: another server answers there. Check the configuration on that machine."
-    return f"{server} doesn't answer{f': {row.status}' if row else ''}. Start it, or see its server.log."
+    advice = "Start it, or see its server.log."
+    if not member["voter"]:
+        advice += f" If its join was interrupted, run that again, or `bin/fs members remove {member['id']}`."
+    return f"{server} doesn't answer{f': {row.status}' if row else ''}. {advice}"
 
 
 def _why_unfit(member: Status, status: Status, newest: Status, commit_index: int) -> Iterator[str]:
