@@ -115,7 +115,9 @@ def main(
 
     The commands check and recover are for the files of a stopped server.
     """
-    if context.invoked_subcommand is not None:
+    if (command := context.invoked_subcommand) is not None:
+        if command in (init.name, join.name) and any(context.params.values()):
+            raise click.UsageError(f"put the options after the word {command}")
         return
     heap.use_one_arena()
     heap.reuse_buffers()

@@ -136,6 +136,12 @@ def test_a_token_in_the_place_of_its_file_is_not_quoted(machine):
     assert ("no such file" in why, token in why) == (True, False)
 
 
+def test_options_before_the_command_are_not_ignored(machine, tmp_path):
+    options = "--dir", machine.directory, "--host", "127.0.0.1", "--port", str(machine.port)
+    done = invoke("fileserver", "--dir", tmp_path / "meant", "init", *options)
+    assert (b"put the options after the word init" in done.stderr, machine.directory.exists()) == (True, False)
+
+
 def test_a_full_disk_leaves_nothing(machine, monkeypatch):
     def full(*_):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
