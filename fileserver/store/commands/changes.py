@@ -220,8 +220,13 @@ class Changes:
         old = self.open(target)
         if old is not None and old.size == file.size:
             self.spend(0 if target == name else len(pieces_of(file.content)))
-            if is_equal(old.content, file.content):  # The target keeps its content, which may also be its own.
+            if old.content == file.content:  # The target keeps its content, which may also be its own.
                 return self._link(target, old, target, copy._replace(content=old.content), is_moved=True)
+            if is_equal(old.content, file.content):
+                # This is charged in the same way. But the target's blob may be lost, and the copy meant to repair it.
+                self._link(name, file, target, copy, is_moved=True)
+                self.effects[-1].source = Source(target, old, is_moved=True)
+                return copy
         return self._link(name, file, target, copy, is_moved=False)
 
     def move(self, name: Name, file: File, target: Name) -> File:

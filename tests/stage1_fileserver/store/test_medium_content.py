@@ -166,6 +166,12 @@ def test_a_revert_skips_files_that_were_rewritten_with_the_same_content() -> Non
     assert run(restored(store.snapshot()), propose(RevertAll(b"s/", 3))) == [1]
 
 
+def test_a_copy_replaces_an_equal_blob_because_that_may_be_lost() -> None:
+    store = sealed_store(write(b"a", picture(1)))
+    run(store, write(b"b", picture(1)), copy(b"b", b"a"))
+    assert store.lookup(b"a").content == picture(1)
+
+
 def test_only_equal_content_shares_the_blob_of_a_twin() -> None:
     store = sealed_store(write(b"a", picture(1)))
     run(
