@@ -14,7 +14,7 @@ and its unsaved blobs slow the clients down before their content can fill the me
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
@@ -22,9 +22,9 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.blob_checksums import checksum_of
-from fileserver.model.blobs import Extent
+from fileserver.model.blobs import BlobId, Extent
 from fileserver.model.commands import ANY_VERSION, Proposal, Seal, Unseal
-from fileserver.model.contents import FEW_PIECES, PIECE_BYTES, pieces_of
+from fileserver.model.contents import FEW_PIECES, PIECE_BYTES, extents_of, pieces_of
 from fileserver.model.files import File, Name
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.blobs.blob_store import BlobStore
@@ -69,6 +69,7 @@ class SealingJob:
     _loose_bytes_max: int
     """Beyond this, even content that keeps changing is sealed."""
     _is_disk_behind: Callable[[], bool] = lambda: False
+    _damaged: Collection[BlobId] = ()
     _least_bytes: int = attrs.field(default=0, init=False)
     """The least loose content since this server may seal. It can be plenty after an upgrade, but fits into memory."""
     _twins: OrderedDict[tuple[int, int], _Version] = attrs.field(factory=OrderedDict, init=False)
@@ -168,6 +169,10 @@ class SealingJob:
         self._twins[key] = name, holder.version
         if len(self._twins) > _TWINS_MAX:
             self._twins.popitem(last=False)
+        # Content that is written again from a backup mustn't get the lost blob that it replaces.
+        earlier = holder_of(self._store, *twin) if self._damaged else None
+        if earlier and any(it.blob.id in self._damaged for it in extents_of(pieces_of(earlier.content)[:FEW_PIECES])):
+            return b"", 0
         return twin
 
     # Unsealing
@@ -229,5 +234,12 @@ def sealing_job_for(store: Store, node: Node, blobs: BlobStore, runtime: Runtime
     limits = min(node.options.snapshot_log_bytes // 4, memory_bytes // 16), memory_bytes // 8
     execute = partial(execute_batch, node, runtime)
     return SealingJob(
-        store, execute, blobs.load_and_check, runtime.sleep, may_propose, *limits, lambda: blobs.writer.is_behind
+        store,
+        execute,
+        blobs.load_and_check,
+        runtime.sleep,
+        may_propose,
+        *limits,
+        lambda: blobs.writer.is_behind,
+        blobs.states.damaged,
     )

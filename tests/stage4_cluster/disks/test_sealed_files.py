@@ -88,3 +88,20 @@ async def test_they_are_repaired_refilled_checked_and_recovered(make_cluster: Ma
     assert run_program("fileserver", "recover", "--yes", cluster.place(3)).returncode == 0
     await cluster.start(3)
     await check_files(cluster, 3, files)
+
+
+@pytest.mark.parametrize("into", ["shop/", "old/"])
+async def test_a_lost_file_comes_back_from_a_backup(make_cluster: MakeCluster, tmp_path: Path, into: str) -> None:
+    cluster, files = make_cluster(1, content_memory_bytes=0), {"shop/a": FILES["shop/55000"]}
+    await cluster.start()
+    assert fs(cluster, "keep", "shop/")[0] == 0
+    await write_and_seal(cluster, files)
+    assert fs(cluster, "backup", f"{tmp_path}/backup")[0] == 0
+    blobs_of(cluster, 1)[0].write_bytes(b"damaged")
+    assert fs(cluster, "verify")[0] != 0
+
+    assert fs(cluster, "restore", f"{tmp_path}/backup", "--only", "shop/", "--into", into, "--overwrite")[0] == 0
+    await until_content(cluster, disk_bytes=55_000, cached_bytes=0)
+    if into == "old/":
+        assert fs(cluster, "cp", "old/a", "shop/a")[0] == 0
+    await check_files(cluster, 1, files)
