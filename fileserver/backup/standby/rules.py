@@ -1,6 +1,7 @@
 """Copies the rules that keep versions.
 
-A rule of the target is never shortened or ended, because that would repeat the one mistake that can't be undone.
+A rule of the target is never shortened or ended, because that would repeat the one mistake that can't be undone. A new
+rule for a longer prefix takes over the versions of its files, so it mustn't keep less either.
 """
 
 from __future__ import annotations
@@ -37,8 +38,10 @@ class RuleCopier:
         if ours == self._copied:
             return
         theirs = self._rules_of(self._pair.target)
-        for prefix, rule in ours.items():
-            shown, longer = prefix.decode(errors="replace"), _longer(rule, theirs.get(prefix, rule))
+        # Narrow rules go first. After an interruption, they would otherwise seem to shorten the wide ones.
+        for prefix, rule in reversed(ours.items()):
+            covering = max(filter(prefix.startswith, theirs), key=len, default=prefix)
+            shown, longer = prefix.decode(errors="replace"), _longer(rule, theirs.get(covering, rule))
             if longer != rule:
                 self._warn(f"the standby's rule for {shown!r} keeps more than ours: change it there with bin/fs keep")
             try:

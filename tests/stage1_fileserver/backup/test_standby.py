@@ -166,6 +166,18 @@ def test_a_mistake_can_be_undone_in_the_standby_even_if_the_rule_was_shortened(s
     assert target.read(name, version=oldest.version).content == b"good"
 
 
+def test_a_new_rule_for_a_subfolder_does_not_shorten_the_one_that_covers_it(source, target, top):
+    source.keep(top, days=30), source.keep(top + "drafts/", days=2)
+    warnings = []
+    with following(source, target, top, warn=warnings.append) as standby:
+        catch_up(standby, source)
+        source.keep(top + "prices/", days=1), source.write(top + "a", "1")
+        catch_up(standby, source)
+    rules = {rule.prefix.decode().removeprefix(top): rule.days for rule in target.rules(top)}
+    assert rules == {"": 30, "drafts/": 2, "prices/": 30}
+    assert ["keeps more than ours" in each for each in warnings] == [True]
+
+
 def test_a_refused_file_is_named_and_holds_up_the_others_until_it_is_gone(source, target, top):
     with following(source, target, top) as standby:
         catch_up(standby, source)
