@@ -224,19 +224,18 @@ class Standby:
         if self._source_id is None:  # A server that runs alone begins its versions again after a restart.
             self._pair.matches.clear()
         wanted: dict[Name, Wanted] = {}
-        start, originals, shared, dated = b"", 0, 0, 0
+        start, originals, dated = b"", 0, 0
         while True:
             page = self._pair.page(start)
             wanted |= self._compare(page)
             originals += len(page.originals)
-            shared += len(page.originals.keys() & page.copies.keys())
-            dated += sum(MTIME_ATTRIBUTE in dict(file.attributes) for file in page.copies.values())
+            extra = (file for name, file in page.copies.items() if wanted.get(name) == DELETED)
+            dated += sum(MTIME_ATTRIBUTE in dict(file.attributes) for file in extra)
             if not (start := page.next_start):
                 break
         is_proven = self._source_id is not None and self.position.version is not None
-        # Every copy has an mtime, and has cost its source a version.
-        if not (shared or is_proven) and (not originals or dated > status_of(self._pair.source)["version"]):
-            self._check_deletions({name for name, each in wanted.items() if each == DELETED})
+        if not is_proven and (deleted := {name for name, each in wanted.items() if each == DELETED}):
+            self._check_deletions(deleted, dated, is_source_empty=not originals)
         self._wanted, self._differences = wanted, {}
         self._needs_comparison, self._compared_at = False, self._driver.lease_time()
         if not wanted:  # Taken one by one, the changes during the comparison could take a copy back in time.
@@ -308,10 +307,15 @@ class Standby:
         self._source_id, self._target_id = source_id, target_id
         self._sender.max_file_bytes = status["max_file_bytes"]
 
-    def _check_deletions(self, names: set[Name]) -> None:
-        """Refuse to delete all copies for a source that looks new, unless its history shows that it had them."""
-        if names and names.isdisjoint(change.name for change in self._pair.source.log(self._pair.prefix)):
+    def _check_deletions(self, names: set[Name], dated: int, *, is_source_empty: bool) -> None:
+        """Refuse to delete files for a source that looks new. ``dated`` says how many of them have an mtime."""
+        source = self._pair.source
+        # Every copy has an mtime, and has cost its source a version. Common names prove nothing: a program may have
+        # written its lock file to a new cluster already.
+        if dated > status_of(source)["version"] or (
+            is_source_empty and names.isdisjoint(change.name for change in source.log(self._pair.prefix))
+        ):
             raise WrongSource(
-                f"the source is empty or new, and has none of the standby's files ({len(names):,}), so nothing is "
-                "deleted: check --servers and --to, or remove those files with bin/fs rm -r if they aren't needed"
+                f"the source is empty or new, and lacks {len(names):,} of the standby's files, so nothing is deleted: "
+                "check --servers and --to, or remove those files with bin/fs rm -r if they aren't needed"
             )

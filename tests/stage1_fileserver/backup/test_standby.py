@@ -200,6 +200,21 @@ def test_an_empty_source_deletes_only_what_it_is_known_to_have_had(source, targe
     assert not target.exists(top + "a")
 
 
+@pytest.mark.parametrize("keeps_lock", [False, True])
+def test_a_new_source_deletes_nothing_although_a_program_has_used_it(source, target, top, keeps_lock):
+    write_many(source, top, 3), source.write(top + "lock", "1")
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+    files = files_of(target, top)
+    with server_without_raft() as server, Client(server.servers) as new:
+        new.write(top + "lock", "2")
+        if not keeps_lock:
+            new.delete(top + "lock")
+        with following(new, target, top) as standby, pytest.raises(WrongSource, match="empty or new"):
+            catch_up(standby, new)
+    assert files_of(target, top) == files
+
+
 def test_mistakes_in_the_command(servers):
     command = "fs", "--servers", servers[0].servers[0], "copy", "--to"
     assert "--delete needs --follow" in invoke(*command, servers[1].servers[0], "--delete").stderr.decode()
