@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -24,7 +24,16 @@ from fileserver.backup.standby.comparing import Page, Pair, expires_alike
 from fileserver.backup.standby.reading import current
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.backup.standby.sending import DELETED, Sender, Wanted
-from fileserver.client import Change, Client, ClientError, DeniedError, GoneError, NoSuchFileError, VersionError
+from fileserver.client import (
+    Change,
+    Client,
+    ClientError,
+    DeniedError,
+    GoneError,
+    NoSuchFileError,
+    NotAppliedError,
+    VersionError,
+)
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.session import run
 from fileserver.client.watches.watch import Watcher
@@ -60,7 +69,7 @@ class Position:
     """How far the target has come."""
 
     version: int | None = None
-    """The target has all of the source's changes up to this one; None until the first comparison is done."""
+    """The target has all of the source's changes up to this one; None until this target has been filled."""
     equal_at: float = -math.inf
     """The target has all that the source had acknowledged at this `Driver.lease_time`."""
     copied: int = 0
@@ -87,6 +96,7 @@ class Standby:
         self._sender: Final = Sender(self._pair, self._note_sent, deletes=deletes)
         self._source_id: object = None
         self._target_id: object = None
+        self._has_caught_up_once = False
         self._needs_comparison = True
         self._wanted: dict[Name, Wanted] = {}
         """What takes the target to the instant after the last transaction that was taken from the watch."""
@@ -124,7 +134,7 @@ class Standby:
         except (GoneError, NoSuchFileError, VersionError):  # A file has changed in one of the clusters meanwhile.
             self._attempts += 1
         except ClientError as error:
-            if isinstance(error, DeniedError) and self.position.version is None:
+            if isinstance(error, DeniedError) and not self._has_caught_up_once:
                 raise
             self.position.problem = str(error)
             run(self._driver.sleep(_RETRY_SECONDS))
@@ -150,7 +160,9 @@ class Standby:
             if self._wanted:
                 self._send(warns=False)
         if not feed.transactions and math.isfinite(feed.confirmed_at):
-            self.position.equal_at, self.position.version = feed.confirmed_at, feed.boundary
+            self.position.version, self._has_caught_up_once = feed.boundary, True
+            if self.position.problem is None:  # Otherwise an idle source would hide that the target is down.
+                self.position.equal_at = feed.confirmed_at
         if not self._differences and self._driver.lease_time() >= self._compared_at + _PAGE_SECONDS:
             self._compare_some()
 
@@ -233,7 +245,7 @@ class Standby:
             dated += sum(MTIME_ATTRIBUTE in dict(file.attributes) for file in extra)
             if not (start := page.next_start):
                 break
-        is_proven = self._source_id is not None and self.position.version is not None
+        is_proven = self._source_id is not None and self._has_caught_up_once
         if not is_proven and (deleted := {name for name, each in wanted.items() if each == DELETED}):
             self._check_deletions(deleted, dated, is_source_empty=not originals)
         self._wanted, self._differences = wanted, {}
@@ -291,19 +303,20 @@ class Standby:
     # Safeguards
 
     def _check_clusters(self) -> None:
-        source_id = status_of(self._pair.source).get("cluster_id")
+        source_id = _cluster_id(status_of(self._pair.source), self._source_id)
         if self._source_id not in (None, source_id):
             raise WrongSource(
                 "the source has been replaced by another cluster, so the standby is left as it is: copy its files "
                 "back, or run this command again if the new cluster has the right ones"
             )
         status = status_of(self._pair.target)
-        target_id = status.get("cluster_id")
+        target_id = _cluster_id(status, self._target_id)
         if source_id is not None and source_id == target_id:
             raise WrongSource("--to names the cluster to copy from: use --servers to name that")
         if target_id != self._target_id:
             self._pair.matches.clear()
             self._needs_comparison = True
+            self.position.version, self.position.equal_at = None, -math.inf
         self._source_id, self._target_id = source_id, target_id
         self._sender.max_file_bytes = status["max_file_bytes"]
 
@@ -319,3 +332,10 @@ class Standby:
                 f"the source is empty or new, and lacks {len(names):,} of the standby's files, so nothing is deleted: "
                 "check --servers and --to, or remove those files with bin/fs rm -r if they aren't needed"
             )
+
+
+def _cluster_id(status: Mapping[str, Any], known: object) -> object:
+    """Return the id in a status. A server that is being refilled has none yet, which doesn't mean another cluster."""
+    if known is not None and status.get("cluster_id", known) is None:
+        raise NotAppliedError(f"server {status.get('id')} is still catching up with its cluster")
+    return status.get("cluster_id")

@@ -1,5 +1,6 @@
 """A standby between two servers without Raft."""
 
+import math
 import os
 import random
 from contextlib import ExitStack, closing, suppress
@@ -7,7 +8,8 @@ from itertools import count
 
 import pytest
 
-from fileserver.backup.standby.following import WrongSource
+from fileserver.backup.batches import status_of
+from fileserver.backup.standby.following import Standby, WrongSource
 from fileserver.client import Client, NoSuchFileError
 from fileserver.client.session import run
 from fileserver.model.commands import ANY_VERSION, Proposal, SetTags, Write
@@ -213,6 +215,47 @@ def test_a_new_source_deletes_nothing_although_a_program_has_used_it(source, tar
         with following(new, target, top) as standby, pytest.raises(WrongSource, match="empty or new"):
             catch_up(standby, new)
     assert files_of(target, top) == files
+
+
+@pytest.fixture
+def ids(monkeypatch, source, target):
+    """The cluster ids that the servers report, which have none without Raft."""
+    ids = {source: "a", target: "b"}
+    monkeypatch.setattr(Standby.__module__ + ".status_of", lambda it: {**status_of(it), "cluster_id": ids[it]})
+    return ids
+
+
+def test_a_server_that_has_yet_to_learn_its_cluster_is_waited_for(source, target, top, ids):
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        ids[source] = None
+        step_until(standby, lambda: standby.position.problem)
+        ids[source] = "a"
+        source.write(top + "a", "1")
+        catch_up(standby, source)
+    assert target.exists(top + "a")
+
+
+def test_a_replaced_standby_has_no_version_until_it_is_filled(source, target, top, ids):
+    source.write(top + "a", "1")
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        ids[target] = "c"
+        step_until(standby, lambda: standby.position.version is None)
+        target.delete(top + "a")
+        assert (standby.position.version, standby.behind_seconds) == (None, math.inf)
+        catch_up(standby, source)
+    assert target.exists(top + "a")
+
+
+def test_the_delay_grows_while_the_standby_is_unusable_although_nothing_changes(source, target, top, ids):
+    with following(source, target, top) as standby:
+        catch_up(standby, source)
+        ids[target] = None
+        step_until(standby, lambda: standby.position.problem)
+        equal_at = standby.position.equal_at
+        standby.step()
+        assert standby.position.equal_at == equal_at
 
 
 def test_mistakes_in_the_command(servers):
