@@ -93,6 +93,7 @@ class TestWrite:
         assert file.content == b"z" * PIECE_BYTES
 
 
+@pytest.mark.assignment(part=1)
 class TestCas:
     def test_replaces_the_version_named(self, store: Store) -> None:
         run(store, write(b"x", b"one"))
@@ -120,6 +121,7 @@ class TestCas:
         assert run(store, cas(b"x", 1)) == [WrongVersion(3)]
 
 
+@pytest.mark.assignment(part=1)
 class TestDelete:
     def test_removes_the_file_and_takes_a_version(self, store: Store) -> None:
         run(store, write(b"x", b"one", exptime=9), write(b"y", b"two"))
@@ -141,6 +143,7 @@ class TestDelete:
         assert store.version == 0
 
 
+@pytest.mark.assignment(part=1)
 class TestAppend:
     def test_creates_and_adds(self, store: Store) -> None:
         assert run(store, append(b"x", b"one"), append(b"x", b"two"), append(b"x", b"")) == [1, 2, 3]

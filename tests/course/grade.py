@@ -1,0 +1,97 @@
+"""The program behind ``bin/grade``: run the tests of the assignment, and show the score and the first failure."""
+
+from __future__ import annotations
+
+import argparse
+import inspect
+import io
+import os
+import shlex
+import sys
+import textwrap
+from contextlib import redirect_stdout
+from pathlib import Path
+
+import pytest
+
+from fileserver import __version__
+from tests.course.parts import PARTS
+
+ROOT = Path(__file__).resolve().parents[2]
+_REAL_SERVERS = max(PARTS)
+_SECONDS_MAX = 30
+"""For a test without real servers. A student's loop may never end."""
+
+
+class Score:
+    """A plugin for pytest that counts the tests of one part."""
+
+    def __init__(self) -> None:
+        self.tests: set[str] = set()
+        self.failures: dict[str, str] = {}
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        if report.failed:
+            self.failures[report.nodeid] = f"The code can't be loaded:\n{_indented(report.longreprtext, -8)}"
+
+    def pytest_runtest_makereport(self, item: pytest.Function, call: pytest.CallInfo) -> None:
+        self.tests.add(item.nodeid)
+        if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
+            self.failures.setdefault(item.nodeid, _explain(item, call.excinfo))
+
+
+def _indented(text: str, start: int = 0) -> str:
+    return textwrap.indent("\n".join(text.splitlines()[start:][:12]), "    ")
+
+
+def _explain(item: pytest.Function, error: pytest.ExceptionInfo) -> str:
+    """Say which rule is broken, and where that showed."""
+    last = [entry for entry in error.traceback if Path(entry.path).is_relative_to(ROOT)][-1]
+    place = f"{Path(last.path).relative_to(ROOT)}:{last.lineno + 1}"
+    if error.errisinstance(NotImplementedError):
+        return f"{error.value} is still empty: see {place}"
+    lines = [f"This doesn't hold: {item.name.removeprefix('test_').replace('_', ' ')}"]
+    if rule := inspect.getdoc(item.function):
+        lines.append(_indented(rule.strip()))
+    lines += [f"At {place}:", _indented(str(last.statement.deindent())), _indented(error.exconly(tryshort=True))]
+    return "\n".join([*lines, f"To see more: bin/test {shlex.quote(item.nodeid)}"])
+
+
+def grade(number: int) -> bool:
+    """Print the score of a part, and return whether it is full."""
+    part, score = PARTS[number], Score()
+    limit = () if number == _REAL_SERVERS else (f"--timeout={_SECONDS_MAX}",)
+    with redirect_stdout(io.StringIO()) as output:
+        pytest.main(
+            ["-m", f"assignment(part={number})", "-p", "no:cacheprovider", *limit, *part.paths], plugins=[score]
+        )
+    passed = len(score.tests - score.failures.keys())
+    sys.stdout.write(f"Part {number}, {part.title}: {passed} of {len(score.tests)} tests pass\n")
+    if score.tests and not score.failures:
+        return True
+    sys.stdout.write(textwrap.indent(next(iter(score.failures.values()), output.getvalue()), "  ") + "\n")
+    return False
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="bin/grade", description="Score the assignment that bin/assignment has written."
+    )
+    parser.add_argument("parts", nargs="*", type=int, metavar="PART", help=f"from 1 to {len(PARTS)}; by default all")
+    parser.add_argument("--version", action="version", version=f"quintet {__version__}")
+    numbers = parser.parse_args().parts or [*PARTS]
+    if not PARTS.keys() >= {*numbers}:
+        parser.error(f"the parts are 1 to {len(PARTS)}")
+    os.chdir(ROOT)
+    is_done = all([grade(number) for number in numbers if number != _REAL_SERVERS])  # noqa: C419 - grade all of them
+    if _REAL_SERVERS in numbers:
+        # Servers with an unfinished Raft would only time out, and show nothing.
+        if is_done and all(grade(number) for number in PARTS if number not in numbers):
+            return not grade(_REAL_SERVERS)
+        sys.stdout.write(f"Part {_REAL_SERVERS}, {PARTS[_REAL_SERVERS].title}: finish the other parts first\n")
+        return 1
+    return not is_done
+
+
+if __name__ == "__main__":
+    sys.exit(int(main()))
