@@ -445,7 +445,10 @@ class Store(State):
         """Start to replace this store by a snapshot. The store doesn't change until the restore is finished."""
         self._finish_batch()
         history = History(self.history.limit_bytes, self.history.changes_min)
-        return StoreRestore(State(history, Sealer(self.sealer.table)), self._replace)
+        state = State(history, Sealer(self.sealer.table))
+        # Otherwise the last step would go through all uploads and patched files.
+        state.table.quotas.counts_unused = self.cluster_version >= UNUSED_BYTES_COUNT_SINCE
+        return StoreRestore(state, self._replace)
 
     def _replace(self, state: State) -> None:
         """Switch to the state of a snapshot. Open views keep the old table, which doesn't change any more."""

@@ -2,7 +2,7 @@
 
 Theory of operation
     :mod:`fileserver.store.formats.snapshot_chunks` describes the chunks. The header comes first, then the unfinished
-    stagings by session and number, the multipart uploads, the clients, the users, the quotas, the locks, the files in
+    stagings by session and number, the quotas, the multipart uploads, the clients, the users, the locks, the files in
     order of name with their attributes, the rules and kept versions (:mod:`fileserver.store.formats.kept_chunks`), the
     history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are only named;
     :mod:`fileserver.server.blobs` has their bytes.
@@ -170,6 +170,7 @@ class StoreSnapshot:
             yield cbor2.dumps((STAGING, staged.session, staged.number, staged.size, *optional))
             for name, size in staged.reserved.items():
                 yield cbor2.dumps((RESERVED, staged.session, staged.number, name, size))
+        yield from quota_chunks(self._limits)  # Before all that they count, which is then counted in steps.
         for upload in self._multipart:
             yield from multipart_chunks(upload, self._writer)
         clients = iter(self._clients.items())
@@ -180,7 +181,6 @@ class StoreSnapshot:
             yield cbor2.dumps((ADMISSIONS, *self._admissions))
         if self._last_backup_us:
             yield cbor2.dumps((BACKUP, self._last_backup_us))
-        yield from quota_chunks(self._limits)
         yield from self._lock_chunks
         current_versions: set[int] = set()
         oldest = self._history.first_version
@@ -417,7 +417,7 @@ class StoreRestore:
             require_numbers(bytes_max, files_max)
             if type(prefix) is not bytes:
                 raise BadSnapshot("the prefix of a quota is not a byte string")
-            self._state.set_quota(prefix, bytes_max, files_max)  # Files and rows are counted as they arrive.
+            self._state.set_quota(prefix, bytes_max, files_max)  # What follows is counted as it arrives.
 
     def _read_leases(self, fields: list[Any]) -> None:
         load_leases(self._state.locks, fields)

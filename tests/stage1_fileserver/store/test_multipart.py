@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import pairwise
 
 import cbor2
@@ -32,6 +33,7 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
+from tests.stage1_fileserver.store.test_edit_costs import lines_of
 
 DAY_US = ABANDONED_SECONDS * SECOND_US
 TYPE = (("content-type", "text/plain"),)
@@ -172,3 +174,17 @@ def test_a_snapshot_with_damaged_uploads_is_refused(store: Store) -> None:
             for wrong in ([], [fields, fields], [[*fields, [1, 2]]], [[fields[0], "text", *fields[2:]]]):
                 with pytest.raises(BadSnapshot):
                     restored([*chunks[:at], *map(cbor2.dumps, wrong), *chunks[at + 1 :]])
+
+
+def test_no_step_of_a_restore_counts_all_uploads_for_a_quota() -> None:
+    def longest_step(uploads: int) -> int:
+        store, again = new_store(), new_store()
+        run(store, quota(b"f", 1 << 30), *[propose(BeginUpload(b"f", b"%d" % each)) for each in range(uploads)])
+        assert run(store, BEGIN, put(1, b"one")) == [0, 1]
+        restore = again.begin_restore()
+        steps = [*(partial(restore.feed, chunk) for chunk in store.snapshot()), restore.finish]
+        lines = max(map(lines_of, steps))
+        assert used(again) == used(store) == [(3, uploads + 1)]
+        return lines
+
+    assert longest_step(500) < 2 * longest_step(5)
