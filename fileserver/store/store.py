@@ -401,7 +401,7 @@ class Store(State):
         if self.meter.total_bytes:
             text += f" {self.meter.total_bytes} {self.meter.confirmed_bytes}"
         if self.quotas:
-            text += f" {sorted(self.table.limits())}"
+            text += f" {self.table.quotas.limits_text()}"
         return text
 
     def _totals(self) -> str:

@@ -20,6 +20,7 @@ class QuotaTable:
     counts_unused: bool = attrs.field(default=False, init=False)
     """Whether content also counts with its :func:`~fileserver.model.contents.unused_bytes`."""
     _lengths: Counter[int] = attrs.field(factory=Counter, init=False)
+    _limits_text: str | None = attrs.field(default=None, init=False)
 
     def put(self, quota: Quota) -> None:
         """Add a quota, or replace the one with its prefix."""
@@ -29,8 +30,15 @@ class QuotaTable:
 
     def discard(self, prefix: Name) -> None:
         """Remove the quota with this prefix, if there is one."""
+        self._limits_text = None
         if self.by_prefix.pop(prefix, None) is not None:
             self._lengths -= Counter([len(prefix)])
+
+    def limits_text(self) -> str:
+        """Return the limits as they enter the state hash. The text is cached, since anybody can ask for a status."""
+        if self._limits_text is None:
+            self._limits_text = str(sorted((it.prefix, it.bytes_max, it.files_max) for it in self.by_prefix.values()))
+        return self._limits_text
 
     def applying_to(self, name: Name) -> list[Quota]:
         """Return the quotas whose prefix a name begins with."""

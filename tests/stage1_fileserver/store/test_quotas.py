@@ -153,3 +153,18 @@ def test_the_last_step_of_a_restore_does_not_count_the_files() -> None:
         return lines
 
     assert lines_with(3000) == lines_with(10)
+
+
+def test_the_state_hash_follows_the_limits_without_going_through_them_each_time() -> None:
+    def lines_with(quotas: int) -> int:
+        store = new_store()
+        run(store, *[quota(b"%d/" % number, 5) for number in range(quotas)])
+        hashes = [store.state_hash()]
+        for size_bytes in (6, 0, 5):
+            run(store, quota(b"0/", size_bytes))
+            hashes.append(store.state_hash())
+        assert len(set(hashes)) == 3
+        assert hashes[0] == hashes[-1]
+        return lines_of(store.state_hash)
+
+    assert lines_with(300) == lines_with(3)
