@@ -35,7 +35,7 @@ def usage_metrics(store: Store, counts: UserCounts, *, with_names: bool) -> Iter
     yield GaugeMetricFamily("quintet_quotas", "The number of quotas.", len(quotas))
     yield from _quota_metrics(largest(quotas, lambda prefix: _fullness(quotas[prefix])), quotas)
     yield GaugeMetricFamily("quintet_rules", "The number of rules that keep versions.", len(rules))
-    kept = {prefix: store.kept.usage(prefix) for prefix in sorted(rules)[:MEASURED_RULES_MAX]}
+    kept = store.kept.usages(sorted(rules)[:MEASURED_RULES_MAX])
     yield from _rule_metrics(largest(kept, lambda prefix: kept[prefix][1]), kept)
     yield from _user_metrics(
         largest(store.users.by_name, lambda name: counts.reads[name] + counts.changes[name]), counts

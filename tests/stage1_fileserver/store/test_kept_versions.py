@@ -475,6 +475,13 @@ def test_a_prefix_that_ends_within_an_escape_selects_by_name(store):
     assert store.kept.usage(b"s/a%2") == (2, 2)
 
 
+def test_the_usage_of_many_prefixes_is_that_of_each(store):
+    names = [b"s/%d%b" % (n, b"%20" * (n % 3)) for n in range(300)]
+    run(store, *(write(name, name) for name in names * 3))
+    prefixes = [b"", b"r", b"s/", b"s/1", b"s/25", b"s/1%2", b"s/1%20", b"s/99", b"t"]
+    assert store.kept.usages(prefixes) == {prefix: store.kept.usage(prefix) for prefix in prefixes}
+
+
 def test_many_changes_at_once_keep_what_they_would_one_by_one(store):
     single = restored(store.snapshot())
     names = [b"s/%d%b" % (n, b"%20" * (n % 3)) for n in range(300)]

@@ -15,8 +15,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
-from itertools import compress, groupby
-from operator import itemgetter
+from itertools import accumulate, compress, groupby
+from operator import attrgetter, itemgetter
 from struct import Struct
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -328,6 +328,21 @@ class RowIndex:
                     first, start = start, start + len([*group])
                     if matches:
                         yield leaf.part(first, start)
+
+    def usage_between(self, ranges: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[int, int]]:
+        """Yield the kept versions and charged bytes in each range of paths. All ranges share one pass of the leaves."""
+        kept = [*accumulate(map(attrgetter("kept"), self._leaves), initial=0)]
+        charged_bytes = [*accumulate(map(attrgetter("charged_bytes"), self._leaves), initial=0)]
+
+        def before(path: bytes) -> tuple[int, int]:
+            number, place = self._locate((path, b"", 0))
+            leaf = self._leaves[number]
+            versions = leaf.flags[:place].translate(_selector(KEPT)).count(1)
+            return kept[number] + versions, charged_bytes[number] + sum(leaf.column("charged_bytes")[:place])
+
+        for start, end in ranges:
+            low, high = before(start), before(end)
+            yield high[0] - low[0], high[1] - low[1]
 
     def names_between(self, start: bytes, end: bytes, at: int | None = None) -> Iterator[Name]:
         """Yield each name once whose path is from ``start`` to before ``end``.

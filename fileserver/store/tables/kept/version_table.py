@@ -22,7 +22,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -31,6 +31,7 @@ import attrs
 from fileserver.model.contents import Content, memory_of, pieces_of, size_of, slice_from_end, unused_bytes
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
+from fileserver.model.names import path_ranges, stem_of
 from fileserver.model.quotas import Growth
 from fileserver.store.content.layout import STEPS_PER_PIECE
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
@@ -155,6 +156,13 @@ class VersionTable:
             return self.versions, self.charged_bytes
         leaves = [*self.index.leaves_with(prefix)]
         return sum([leaf.kept for leaf in leaves]), sum([leaf.charged_bytes for leaf in leaves])
+
+    def usages(self, prefixes: Sequence[Name]) -> dict[Name, tuple[int, int]]:
+        """Return the `usage` of many prefixes. Those that contain each other don't repeat the work."""
+        # The names with a prefix that ends within an escape aren't neighbours.
+        ranges = {prefix: path_ranges(prefix)[0] for prefix in prefixes if stem_of(prefix) == prefix}
+        found = dict(zip(ranges, self.index.usage_between(ranges.values()), strict=True))
+        return {prefix: found.get(prefix) or self.usage(prefix) for prefix in prefixes}
 
     def charges(self, prefix: Name) -> tuple[int, int]:
         """Return the files and the bytes that the rows with a prefix count for quotas."""

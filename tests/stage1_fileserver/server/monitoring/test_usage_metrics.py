@@ -1,0 +1,22 @@
+"""Anybody can ask for the metrics of rules, so they have to stay cheap."""
+
+from __future__ import annotations
+
+from fileserver.server.monitoring.usage_metrics import usage_metrics
+from fileserver.server.service.user_counts import UserCounts
+from tests.stage1_fileserver.store.store_commands import new_store, run, write
+from tests.stage1_fileserver.store.test_edit_costs import lines_of
+from tests.stage1_fileserver.store.test_kept_versions import keep
+
+
+def test_nested_rules_do_not_each_go_through_the_kept_versions() -> None:
+    def lines_with(versions: int) -> int:
+        store = new_store()
+        run(store, *[keep(b"a" * length) for length in range(1, 30)], *[write(b"a" * 30, b"x")] * (versions + 1))
+        metrics = []
+        lines = lines_of(lambda: metrics.extend(usage_metrics(store, UserCounts(), with_names=False)))
+        (kept,) = (each for each in metrics if each.name == "quintet_rule_kept_versions")
+        assert [sample.value for sample in kept.samples] == [versions] * 29
+        return lines
+
+    assert lines_with(3000) < 1.2 * lines_with(300)
