@@ -8,7 +8,7 @@ files in a thread. That takes a while on a large server, so it happens only when
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
 from pathlib import Path
@@ -22,6 +22,7 @@ from fileserver.model.contents import Content, extents_of
 from fileserver.model.files import File
 from fileserver.store.content.blob_table import SLICES
 from fileserver.store.store import Store
+from fileserver.store.tables.sharded_dict import SHARDS
 from raftnode.storage.reserve import RESERVE_NAME
 
 PARTS: Final = ("files", "kept", "history", "uploads", "log", "snapshots", "reserve", "other")
@@ -55,24 +56,28 @@ class DirectorySurvey:
         while True:
             await self._is_wanted.wait()
             began_at = trio.current_time()
-            self._sizes = await survey(store, directory)
-            self._began_at, self._took_seconds = began_at, trio.current_time() - began_at
+            if (sizes := await survey(store, directory)) is not None:
+                self._sizes, self._began_at, self._took_seconds = sizes, began_at, trio.current_time() - began_at
             self._is_wanted = trio.Event()
 
 
-async def survey(store: Store, directory: Path) -> dict[str, int]:
-    """Return the bytes on disk for each of the `PARTS`."""
+async def survey(store: Store, directory: Path) -> dict[str, int] | None:
+    """Return the bytes on disk for each of the `PARTS`; None if a snapshot is replacing the store."""
     owners = _BlobOwners(store.sealer.next_number)
     for part, contents in _contents(store):
         for _ in owners.claim(part, contents):
             await trio.lowlevel.checkpoint()
+            if store.is_unloaded:  # What a survey still refers to can't be freed in steps.
+                return None
+    if store.is_unloaded:
+        return None
     return await trio.to_thread.run_sync(_measure, directory, owners, abandon_on_cancel=True)
 
 
-def _contents(store: Store) -> Iterator[tuple[str, Iterable[Content]]]:
+def _contents(store: Store) -> Iterator[tuple[str, Sequence[Content]]]:
     """Yield all content outside the history, in groups that later changes don't affect."""
-    for shard in store.table.files.shards:
-        yield "files", [*map(_content_in, shard.values())]
+    for number in range(SHARDS):  # An iterator would keep all shards alive.
+        yield "files", [*map(_content_in, store.table.files.shards[number].values())]
     for leaf in store.kept.index.copy().leaves_with(b""):
         yield "kept", leaf.contents
     for upload in store.multipart.copy_unsorted():
@@ -89,9 +94,9 @@ class _BlobOwners:
     """Enlarging a single dictionary would stall the server."""
     _pieces: int = attrs.field(default=0, init=False)
 
-    def claim(self, part: str, contents: Iterable[Content]) -> Iterator[None]:
+    def claim(self, part: str, contents: Sequence[Content]) -> Iterator[None]:
         """Give a part the blobs that no other has yet. Yield when it is time for a pause."""
-        for content in contents:
+        for content in contents or (b"",):  # An upload without parts takes time too.
             self._pieces += 1
             for extent in () if isinstance(content, bytes) else extents_of(content):
                 number = extent.blob.id.number
