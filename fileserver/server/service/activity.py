@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import sha256
 from heapq import nlargest
-from itertools import chain
+from itertools import chain, islice
 from operator import attrgetter
 from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
@@ -24,6 +24,7 @@ from fileserver.server.service.access import AccessControl
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.tally import MOUNT, RELAYED
 from fileserver.store.store import Store
+from fileserver.store.tables.lock_table import Held
 
 WINDOW_US: Final = 10 * MICROSECONDS
 CLIENTS_MAX: Final = 500
@@ -195,7 +196,7 @@ class Activity:
         table = self._store.locks
         for lease, who in self._holders.items():
             if lease in table.leases and table.leases[lease].deadline_us > clock_us:
-                leases.setdefault(who, {})[_alias(lease)] = len(table.claims_of(lease))
+                leases.setdefault(who, {})[_alias(lease)] = table.count_claims(lease)
         everybody = dict.fromkeys((*connections, *leases), (0.0,) * len(RATES)) | rates
         return [
             {
@@ -212,8 +213,14 @@ class Activity:
     def _locks(self, clock_us: int) -> Iterator[dict[str, object]]:
         """Yield the locks of all mounts, beginning with those that others want."""
         table = self._store.locks
-        claims = ((identity, *claim) for identity in table.claims for claim in table.living_claims(identity, clock_us))
-        for identity, word, held in nlargest(LOCKS_MAX, claims, key=lambda each: each[2].is_wanted):
+
+        def claims(*, is_wanted: bool) -> Iterator[tuple[int, bytes, Held]]:
+            for identity, by_lease in table.claims.items():
+                for word, held in by_lease.items():
+                    if held.is_wanted == is_wanted and table.leases[word].deadline_us > clock_us:
+                        yield identity, word, held
+
+        for identity, word, held in islice(chain(claims(is_wanted=True), claims(is_wanted=False)), LOCKS_MAX):
             lease, modes = table.leases[word], {span.mode for span in held.spans}
             yield {
                 "path": _text(self._store.table.name_of(identity) or held.name),

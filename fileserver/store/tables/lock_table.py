@@ -87,6 +87,10 @@ class LockTable:
         """Return the claims of a lease, which must exist, by identity."""
         return {identity: self.claims[identity][lease] for identity in self._identities[lease]}
 
+    def count_claims(self, lease: bytes) -> int:
+        """Count the claims of a lease, which must exist."""
+        return len(self._identities[lease])
+
     def has_room(self, user: Name, *, leases: int = 0, spans: int = 0) -> bool:
         """Return whether a user can add this much."""
         return (

@@ -11,8 +11,11 @@ import pytest
 
 from fileserver.host.top import combine
 from fileserver.host.traffic import OTHERS, ROWS_MAX
+from fileserver.model.file_locks import Mode, Span
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
-from fileserver.server.service.activity import CLIENTS_MAX, WINDOW_US
+from fileserver.server.service.activity import CLIENTS_MAX, LOCKS_MAX, WINDOW_US
+from fileserver.store.tables.lock_table import Held, Lease
+from tests.stage1_fileserver.store.test_edit_costs import lines_of
 from tests.support.accounts import set_user
 from tests.support.fake_backend import OPERATOR_TOKEN, SECOND_US, Client, Server
 
@@ -134,3 +137,19 @@ def test_a_flood_stands_out_among_any_number_of_clients_in_bounded_memory() -> N
         assert tracemalloc.get_traced_memory()[0] < during / 5
     finally:
         tracemalloc.stop()
+
+
+def test_a_lock_that_is_not_shown_costs_next_to_nothing() -> None:
+    def lines_with(count: int) -> int:
+        client, reports = Client(), []
+        client.asks(b"lease mine 60 1\r\n")
+        table = client.backend.store.locks
+        table.put_lease(b"dead", Lease(b"", 0))
+        for identity in range(count):
+            held = Held(b"%d" % identity, (Span(0, 1, Mode.SHARED),), False, is_wanted=identity >= count - 2)
+            table.put_claim(identity, b"dead" if identity == count - 1 else b"mine", held)
+        lines = lines_of(lambda: reports.append(client.service.activity.report(0)))
+        assert [each["path"] for each in reports[0]["locks"]] == [*map(str, (count - 2, *range(LOCKS_MAX - 1)))]
+        return lines
+
+    assert lines_with(2000) - lines_with(1000) < 6 * 1000
