@@ -19,7 +19,7 @@ from fileserver.build import full_version
 from fileserver.cli.terminal import one_line
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
-from fileserver.host.programs import as_typed
+from fileserver.host.programs import advice_as_typed, as_typed
 
 EXIT_UNUSABLE: Final = 2
 """The exit status for a wrong option, a wrong configuration, or a port in use."""
@@ -147,7 +147,7 @@ def explain(error: OSError) -> str:
 def warn(message: str) -> None:
     """Print one line on standard error, if that is possible."""
     try:
-        click.echo(one_line(message, sys.stderr), err=True)
+        click.echo(one_line(advice_as_typed(message), sys.stderr), err=True)
     except OSError:  # The exiting interpreter would try to write it again, and change the exit status.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
 

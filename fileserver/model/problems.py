@@ -8,7 +8,7 @@ page all show it from there. Each problem follows from the rest of the status, s
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -61,9 +61,9 @@ class ServerProblem(NamedTuple):
         return f"{self.message}. {self.advice}"
 
 
-def with_problems(status: Status) -> Status:
-    """Return the status with the problems that follow from it."""
-    return {**status, "problems": [problem._asdict() for problem in _find(status)]}
+def with_problems(status: Status, as_typed: Callable[[str], str] = str) -> Status:
+    """Return the status with the problems that follow from it. ``as_typed`` adapts the commands in the advice."""
+    return {**status, "problems": [each._asdict() | {"advice": as_typed(each.advice)} for each in _find(status)]}
 
 
 def problems_of(status: Status) -> list[ServerProblem]:

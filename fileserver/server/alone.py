@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from fileserver.host.ports import listen
+from fileserver.host.programs import as_typed
 from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import BlobId, BlobIds, Extent
@@ -209,7 +210,7 @@ class AloneBackend:
             "last_backup": format_date(store.last_backup_us),
             "servers": [server | {"match_index": self._changes, "alive": True}],
         }
-        return with_problems(status)
+        return with_problems(status, as_typed)
 
     def directory_status(self) -> Mapping[str, object]:
         """Return nothing, since the files are only in memory."""

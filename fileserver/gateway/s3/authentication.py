@@ -29,6 +29,7 @@ from fileserver.gateway.s3.signatures import (
     signature_of,
 )
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
+from fileserver.host.programs import as_typed
 from fileserver.model.answers import Done, Key
 from fileserver.model.queries import GetKey
 from fileserver.model.s3.links import SECRET_OF_ANYONE
@@ -109,7 +110,7 @@ class Authenticator:
             return Sender(self._upstreams.open(Principal(request.address)), "", chunks)
         key = self._keys.get(name)
         if key is None:
-            why = "No user with this name has a key. An admin can make one with bin/fs users key NAME."
+            why = as_typed("No user with this name has a key. An admin can make one with bin/fs users key NAME.")
             raise S3Error("InvalidAccessKeyId", why, AWSAccessKeyId=name.decode("utf-8", "replace"))
         try:
             chunks = signature.verify(request, key.secret)

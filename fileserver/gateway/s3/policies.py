@@ -11,6 +11,7 @@ import re
 from typing import Any, Final, NamedTuple
 
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.host.programs import as_typed
 from fileserver.model.files import PATH_BYTES_MAX, Name
 from fileserver.model.names import name_of, stem_of
 from fileserver.model.users import GET, LIST, Permission
@@ -163,7 +164,7 @@ def _translate(statement: dict[str, Any], bucket: str, *, has_variables: bool) -
 
 def _supported_actions(statement: dict[str, Any]) -> set[str]:
     """Return the actions in lower case, if the statement allows them to everybody."""
-    advice = "It can only allow everybody to read; give other permissions with bin/fs users"
+    advice = as_typed("It can only allow everybody to read; give other permissions with bin/fs users")
     if negations := [each for each in statement if each.startswith("Not")]:
         raise _unsupported(negations[0], advice)
     if statement["Effect"] != "Allow":

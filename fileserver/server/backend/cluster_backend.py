@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, assert_never
 
 from fileserver.config import ClusterConfig, ConfigError
+from fileserver.host.programs import as_typed
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
@@ -301,7 +302,7 @@ class ClusterBackend:
         usage = usage_of(self.answer_times, self._queries.status_times, self.disk, self.memory)
         status = status_of(self._config, self._node, self.store, self.blobs, self.clock_us(), self.memory, usage)
         more = {"checkpoint": self.comparison.status(), "certificates": self._certificates()}
-        return with_problems({**status, **self.date.status(), **more})
+        return with_problems({**status, **self.date.status(), **more}, as_typed)
 
     def directory_status(self) -> Mapping[str, object]:
         """Return the last survey of the directory, and ask for another."""

@@ -12,7 +12,11 @@ from types import FrameType, SimpleNamespace
 import pytest
 
 from fileserver.cli import __main__ as launcher
+from fileserver.cli.common import warn
 from fileserver.host.programs import as_typed
+from fileserver.host.tls_acceptor import NEEDS_TLS
+from fileserver.model.errors import Reason
+from fileserver.model.problems import with_problems
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -103,3 +107,24 @@ def test_messages_name_programs_as_they_are_installed(
 ) -> None:
     monkeypatch.setattr(sys, "argv", [called])
     assert as_typed("bin/start_cluster, /usr/bin/fs, bin/lock") == f"{starter}, /usr/bin/fs, bin/lock"
+
+
+def test_the_advice_of_servers_names_the_installed_program(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(sys, "argv", ["/usr/bin/quintet-fs"])
+    for message in (str(NEEDS_TLS), *(reason.value for reason in Reason)):
+        warn(message)
+    said = capsys.readouterr().err
+    assert "use quintet-fs --ca" in said
+    assert "bin/" not in said
+    (problem,) = with_problems({"leader": 1, "disk_full": True}, as_typed)["problems"]
+    assert "`quintet-fs status --disk`" in problem["advice"]
+
+
+def test_a_file_that_is_named_like_a_program_keeps_its_name(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(sys, "argv", ["/usr/bin/quintet-fs"])
+    warn("bin/fs is a folder: use bin/fs rm -r bin/fs")
+    assert capsys.readouterr().err == "bin/fs is a folder: use quintet-fs rm -r bin/fs\n"

@@ -20,6 +20,7 @@ from fileserver.cli.terminal import visible
 from fileserver.cli.units import Duration
 from fileserver.client import NotAppliedError
 from fileserver.config import Address
+from fileserver.host.programs import advice_as_typed
 from fileserver.local_cluster.registry import default_servers
 from fileserver.model.problems import named
 
@@ -59,7 +60,7 @@ def health(context: click.Context, wait: float, without: tuple[int, ...], as_jso
         print(_headline(verdict, frozenset(without)))
         for label, lines in (("problem", verdict.obstacles), ("warning", verdict.warnings)):
             for line in lines:
-                print(f"{label}: {visible(line)}")
+                print(f"{label}: {visible(advice_as_typed(line))}")
     if verdict.obstacles:
         sys.exit(EXIT_STATUS[NotAppliedError])
 

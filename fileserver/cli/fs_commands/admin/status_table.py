@@ -21,6 +21,7 @@ from fileserver.client import Client
 from fileserver.client.session import BlockingDriver, NoConnectionError, run
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
+from fileserver.host.programs import advice_as_typed
 from fileserver.model.problems import CRITICAL, problems_of, roughly
 from raftnode.network.tls.files import TlsFiles
 
@@ -107,7 +108,7 @@ def _status_of(address: Address, tls: TlsFiles | None, seconds: float) -> dict[s
     except library.UnreachableError as error:
         return error.why
     except library.ClientError as error:
-        return str(error).removeprefix(f"{address}: ")
+        return advice_as_typed(str(error).removeprefix(f"{address}: "))
 
 
 def _configured_servers(row: Row) -> dict[int, Address]:
@@ -171,7 +172,10 @@ def table(rows: Iterable[Row], width: float) -> list[Text]:
     return [
         *texts,
         *map(Text, _summary(rows)),
-        *(Text(visible(str(each)), "red" if each.severity == CRITICAL else "yellow") for each in problems),
+        *(
+            Text(visible(advice_as_typed(str(each))), "red" if each.severity == CRITICAL else "yellow")
+            for each in problems
+        ),
     ]
 
 

@@ -11,6 +11,7 @@ from fileserver.gateway.rest.routes import folders
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
+from fileserver.host.programs import as_typed
 from fileserver.model.commands import ANY_VERSION, Check, Copy, Proposal, Rename
 from fileserver.model.files import Name
 
@@ -28,7 +29,9 @@ async def copy(request: Request, upstream: Upstream) -> Response:
     """Copy a file."""
     name, target = _names(request)
     if name.endswith(b"/"):
-        raise Problem(HTTPStatus.BAD_REQUEST, "COPY takes one file; copy the files of a folder, or use bin/fs cp -r")
+        raise Problem(
+            HTTPStatus.BAD_REQUEST, as_typed("COPY takes one file; copy the files of a folder, or use bin/fs cp -r")
+        )
     upstream.author = author(request)
     return await _transfer(request, upstream, Copy(name, target))
 

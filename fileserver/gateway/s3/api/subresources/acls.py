@@ -22,6 +22,7 @@ from fileserver.gateway.s3.api.subresources.bucket_settings import (
 from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGNORE_ACLS, flags_in
 from fileserver.gateway.s3.api.subresources.settings import confirm, require_target
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.host.programs import as_typed
 from fileserver.model.queries import MayWrite
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import GET, LIST
@@ -54,7 +55,7 @@ def _refusal(call: S3Call, acl: str, settings: BucketSettings) -> S3Error | None
     if settings.documents.get(OWNERSHIP) == _ENFORCED:
         return S3Error("AccessControlListNotSupported", f"The bucket has {_ENFORCED}. Leave out the ACL.")
     if acl != _PUBLIC_READ:
-        why = "The only ACLs are private and public-read. Give other permissions with bin/fs users."
+        why = as_typed("The only ACLs are private and public-read. Give other permissions with bin/fs users.")
         return S3Error("NotImplemented", why, Header=HEADER)
     level, action = (GET, "s3:GetObject for this key") if target.key else (LIST, "s3:ListBucket")
     if not settings.allows(level, target.name):
