@@ -66,7 +66,7 @@ def remember_server(server: LocalServer) -> None:
 
 def default_servers() -> tuple[Address, ...]:
     """Return the servers to use if the user names none: those of a cluster on this machine, or else `USUAL_SERVERS`."""
-    return running_servers() or _configured_servers() or USUAL_SERVERS
+    return running_servers() or _configured_servers() or _servers_of_stopped_service() or USUAL_SERVERS
 
 
 def running_servers() -> tuple[Address, ...]:
@@ -105,7 +105,7 @@ def tls_of(servers: Iterable[Address]) -> TlsFiles | None:
             if not named.isdisjoint(_servers_if_running(path)):
                 with suppress(OSError, ValueError, KeyError, TypeError):
                     return TlsFiles(*json.loads(path.read_bytes())["tls"])
-    for server in (*_linked_servers(), *_services()):
+    for server in (*_linked_servers(), *_services(), *_services(also_stopped=True)):
         if server.tls is not None and (not named.isdisjoint(server.cluster()) or any(map(server.is_at, named))):
             return server.tls
     return None
@@ -131,16 +131,21 @@ def _linked_servers() -> Iterator[LocalServer]:
     yield from filter(None, map(LocalServer.read, filter(_is_linked_server_running, _latest_first(_links_folder))))
 
 
-def _services() -> Iterator[LocalServer]:
-    """Yield the servers in the directory of services that have a pid file.
+def _services(*, also_stopped: bool = False) -> Iterator[LocalServer]:
+    """Yield the servers in the directory of services, by default only those that have a pid file.
 
     Its content can't be checked, because the server may have another user or be in a container.
     """
     directory = Path(os.environ.get(DIRECTORY_VARIABLE) or SERVICE_DIRECTORY)
     with suppress(OSError):
         for place in (directory, *sorted(directory.glob("server-*"))):
-            if os.path.exists(place / "pid") and (server := LocalServer.read(place)):
+            if (also_stopped or os.path.exists(place / "pid")) and (server := LocalServer.read(place)):
                 yield server
+
+
+def _servers_of_stopped_service() -> tuple[Address, ...]:
+    """Return the cluster of a service that is down, which is when its operator most needs to ask the others."""
+    return next((server.cluster() for server in _services(also_stopped=True)), ())
 
 
 def _configured_servers() -> tuple[Address, ...]:

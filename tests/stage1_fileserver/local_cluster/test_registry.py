@@ -9,8 +9,10 @@ import pytest
 
 from fileserver.config import Address
 from fileserver.local_cluster import registry
+from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import USUAL_SERVERS, default_servers, remember
 from fileserver.server.directory import pidfile
+from raftnode.network.tls.files import TlsFiles
 
 ONE, OTHER, LAST = (tuple(Address("127.0.0.1", port + step) for step in range(3)) for port in (20000, 20010, 20020))
 
@@ -72,3 +74,13 @@ def test_without_a_writable_state_directory_nothing_is_remembered(state: Path, t
     state.touch()
     with running(ONE, tmp_path):
         assert default_servers() == USUAL_SERVERS
+
+
+def test_a_stopped_service_still_leads_to_its_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QUINTET_DIR", str(tmp_path))
+    tls = TlsFiles(ca=tmp_path / "ca.pem")
+    (tmp_path / "server-1").mkdir()
+    LocalServer(tmp_path / "server-1", ONE[0], ONE[0], tls).write()
+    assert (default_servers(), registry.tls_of(ONE), registry.running_servers()) == (ONE[:1], tls, ())
+    with running(OTHER, tmp_path):
+        assert default_servers() == OTHER
