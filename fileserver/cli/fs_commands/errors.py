@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
@@ -11,7 +11,10 @@ from fileserver import client as library
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.client.past import NAMED_MAX, unknown_texts
+from fileserver.config import Address
+from fileserver.config.addresses import is_loopback
 from fileserver.host.programs import as_typed
+from fileserver.local_cluster.registry import USUAL_SERVERS
 from raftnode.network.tls.files import CertificateError
 
 EXIT_STATUS: Final[dict[type[library.ClientError], int]] = {
@@ -32,14 +35,21 @@ EXIT_UNWRITABLE: Final = 6
 """The request was executed, but its output can't be written."""
 
 
+def how_to_reach(servers: Sequence[Address]) -> str:
+    """Say what to do if none of these servers answers."""
+    if not all(is_loopback(each.host) for each in servers):
+        return "start the servers, check the network, or name other servers with --servers"
+    login = ", log in to one with bin/fs login" if {*servers} == {*USUAL_SERVERS} else ""
+    return as_typed(f"start a cluster with bin/start_cluster{login}, or name other servers with --servers")
+
+
 @contextmanager
 def explained_errors() -> Iterator[None]:
     """End the program if the ``with`` block raises an error of the client library."""
     try:
         yield
     except library.UnreachableError as error:
-        starter = as_typed("bin/start_cluster")
-        fail(f"{error}: start a cluster with {starter}, or name other servers with --servers", EXIT_STATUS[type(error)])
+        fail(f"{error}: {how_to_reach(error.servers)}", EXIT_STATUS[type(error)])
     except CertificateError as error:
         fail(f"--{error.key}: {error}")
     except library.ClientError as error:

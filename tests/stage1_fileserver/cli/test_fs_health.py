@@ -10,7 +10,9 @@ import pytest
 
 from fileserver.cli.fs_commands.admin.status_table import Row
 from fileserver.cli.fs_commands.admin.verdict import Verdict, judge
+from fileserver.cli.fs_commands.errors import how_to_reach
 from fileserver.config import Address
+from fileserver.local_cluster.registry import USUAL_SERVERS
 from tests.support.programs import invoke
 
 DOWN = "Connection refused"
@@ -34,6 +36,7 @@ def verdict(
     ("third", "why"),
     [
         (DOWN, "server 3 at host:3 doesn't answer: Connection refused"),
+        ("its certificate isn't signed by a trusted authority", "authority. Compare its certificates"),
         ({"applied_index": 89}, "server 3 hasn't caught up"),
         ({"may_have_forgotten": True}, "its vote doesn't count"),
         ({"leader": None}, "no leader is known"),
@@ -115,3 +118,9 @@ def test_a_standalone_server(alone: Address) -> None:
     done = invoke(*health, "--without", "7", "--wait", "1m")
     assert done.returncode == 2
     assert b"the cluster has no server 7, only server 1" in done.stderr
+
+
+def test_the_advice_when_nobody_answers_depends_on_who_was_asked() -> None:
+    (obstacle,) = judge([Row(address, DOWN) for address in USUAL_SERVERS], 0).obstacles
+    assert "log in to one with bin/fs login" in obstacle
+    assert how_to_reach([Address("host", 8080)]).startswith("start the servers")

@@ -8,6 +8,9 @@ from typing import Any
 import attrs
 
 from fileserver.cli.fs_commands.admin.status_table import Row
+from fileserver.cli.fs_commands.errors import how_to_reach
+from fileserver.client import UnreachableError
+from fileserver.local_cluster.registry import USUAL_SERVERS
 from fileserver.model.problems import CRITICAL, Status, named, problems_of
 
 _STOP_ALL_CHANGES = frozenset({"read_only", "memory_full", "restoring"})
@@ -34,6 +37,8 @@ def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ())
     """Judge the cluster. A server has caught up if it has applied ``commit_index``."""
     statuses = {status["id"]: status for status in _of_one_cluster(rows)}
     if not statuses:
+        if tuple(row.address for row in rows) == USUAL_SERVERS and len({str(row.status) for row in rows}) == 1:
+            return Verdict([f"{UnreachableError(USUAL_SERVERS, str(rows[0].status))}: {how_to_reach(USUAL_SERVERS)}"])
         return Verdict([f"{row.address} doesn't answer: {row.status}" for row in rows])
     newest = max(statuses.values(), key=lambda it: (it["leader"] == it["id"], it["term"], it["applied_index"]))
     members = {each["id"]: each for each in newest["servers"]}
@@ -70,6 +75,8 @@ def _why_silent(member: Status, rows: Sequence[Row]) -> str:
     row = next((row for row in rows if row.server_id == member["id"]), None)
     if row is not None and row.answers:
         return f"{server} isn't running: another server answers there. Check the configuration on that machine."
+    if row is not None and "certificate" in row.status:
+        return f"{server} can't be asked: {row.status}. Compare its certificates with those on this machine."
     advice = "Start it, or see its server.log."
     if not member["voter"]:
         advice += f" If its join was interrupted, run that again, or `bin/fs members remove {member['id']}`."
