@@ -61,7 +61,14 @@ def members(context: click.Context, as_json: bool) -> None:
         for server_id, server in servers.items():
             runs = {True: "runs", False: "doesn't answer", None: "-"}[server["alive"]]
             print(f"{server_id:>3}  {server['client']:<21}  {_vote(server):<8}  {runs}")
-        print(_survives(_wanted(servers)))
+        print(tolerance_of(servers))
+
+
+def tolerance_of(servers: Servers) -> str:
+    """Say how many failures the cluster survives, and how many of them have happened."""
+    voters = _wanted(servers)
+    down = [server_id for server_id in voters if servers[server_id]["alive"] is False]
+    return _survives(voters) + (f", and {len(down)} {'is' if len(down) == 1 else 'are'} down already" if down else "")
 
 
 def _leaders_status(context: click.Context, client: Client) -> dict[str, Any]:
