@@ -132,3 +132,15 @@ def test_members_that_have_left_or_lead_elsewhere_are_not_stored() -> None:
     assert login.servers == (proxy, one)
     assert login.with_members([]) == login
     assert login.with_members([two]).servers == (proxy, two)
+
+
+def test_a_restore_says_that_it_has_ended_the_login(anna: Path, tmp_path: Path) -> None:
+    as_root = "fs", "--user", "root", "--token-file", tmp_path / "root"
+    assert invoke(*as_root, "backup", tmp_path / "backup").returncode == 0
+    with standalone_server() as new:
+        with Client([new]) as client:
+            (tmp_path / "new").write_text(client.users.add("root", admin=[""]))
+        assert invoke("fs", "login", str(new), "--user", "root", "--token-file", tmp_path / "new").returncode == 0
+        done = invoke("fs", "restore", tmp_path / "backup")
+        assert done.returncode == 0
+        assert b"replaced root: run bin/fs login again with a token of the old cluster" in done.stderr

@@ -7,7 +7,7 @@ import signal
 import stat
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
@@ -346,6 +346,20 @@ def restore(
     except OSError as error:
         fail(f"{name}: {error.strerror}")
     _report(restored, "in a good backup" if check else "restored", as_json=as_json)
+    if not check and restored.settings.users:
+        _warn_if_signed_out(context)
+
+
+def _warn_if_signed_out(context: click.Context) -> None:
+    """Say so if the restore has replaced the user who ran it, such as the admin that ``init`` has made."""
+    if not (user := context.obj["user"]):
+        return
+    with suppress(ClientError), bulk_client(context) as client:
+        try:
+            client.status()
+        except DeniedError:
+            advice = "run bin/fs login again" if "login" in context.obj else "sign in"
+            warn(f"the backup's users have replaced {user}: {advice} with a token of the old cluster")
 
 
 def _report(restored: Backup, done: str, *, as_json: bool) -> None:
