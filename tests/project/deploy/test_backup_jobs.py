@@ -43,6 +43,7 @@ def systemd() -> Job:
     assert f"install -d -o {service['User']} -m 700 {DIRECTORY}\n" in text
     settings = service["Environment"].split() + re.findall(rf"echo (\S+) >>{service['EnvironmentFile']}\n", text)
     variables = dict(each.split("=") for each in settings)
+    del variables["QUINTET_CA"]  # That step is only for TLS, with which test_under_systemd.py runs the job.
     program, *arguments = shlex.split(re.sub(r"\$\{?(\w+)}?", lambda it: variables[it[1]], service["ExecStart"]))
     statuses = [*map(int, service["RestartPreventExitStatus"].split())]
     return Job(text, [Path(program).name, *arguments], variables, statuses)

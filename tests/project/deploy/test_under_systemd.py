@@ -281,3 +281,13 @@ def test_the_units_for_a_cluster_by_hand_and_for_a_mount(make_machines: MakeMach
     machine.run("chown root /etc/quintet/certificates/server-1.key")
     assert not machine.succeeds("systemctl restart quintet@1")
     assert show(machine, "SubState ExecMainStatus NRestarts", "quintet@1") == ["failed", "2", "0"]
+
+
+def test_the_backup_timer_with_a_cluster_of_init(make_machines: MakeMachines) -> None:
+    (machine,) = make_machines(1)
+    machine.run(f"{manual('quintet-fileserver init --service')}; quintet-fs --user operator write a red")
+    adding, *steps = header_lines(ROOT / "deploy/systemd/quintet-backup.service")
+    lines = "".join(steps).replace("=TOKEN", f"={machine.run(adding)}")
+    machine.run(f"cd quintet; cp /var/lib/quintet/ca.pem .\n{lines}")
+    assert machine.run("cat /backups/quintet/latest/files/a") == "red"
+    assert show(machine, "SubState", "quintet-backup.timer") == ["waiting"]
