@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
-from fileserver import __version__
+from fileserver.build import full_version
 from tests.course.gaps import GAPS, Gap
 from tests.course.parts import PARTS
 
@@ -139,7 +139,7 @@ def main() -> None:
     parser.add_argument(
         "--solved", type=int, choices=range(len(PARTS)), default=0, metavar="N", help="leave the first N parts solved"
     )
-    parser.add_argument("--version", action="version", version=f"quintet {__version__}")
+    parser.add_argument("--version", action="version", version=f"quintet {full_version()}")
     options = parser.parse_args()
     directory = options.directory.resolve()
     if any(directory.is_relative_to(ROOT / folder) for folder in COPIED):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver import __version__
+from fileserver.build import full_version
 from tests.course.parts import PARTS
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -78,7 +78,7 @@ def main() -> int:
         prog="bin/grade", description="Score the assignment that bin/assignment has written."
     )
     parser.add_argument("parts", nargs="*", type=int, metavar="PART", help=f"from 1 to {len(PARTS)}; by default all")
-    parser.add_argument("--version", action="version", version=f"quintet {__version__}")
+    parser.add_argument("--version", action="version", version=f"quintet {full_version()}")
     numbers = parser.parse_args().parts or [*PARTS]
     if not PARTS.keys() >= {*numbers}:
         parser.error(f"the parts are 1 to {len(PARTS)}")
