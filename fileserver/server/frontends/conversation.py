@@ -210,7 +210,7 @@ class Conversation(Generic[RequestT]):
         """
         if self.input.follows_timeout:
             return _EARLIER_TIMEOUT
-        refusal = None if proposal is None else self._service.refusal(proposal)
+        refusal = None if proposal is None else self._service.refusal(self, proposal)
         return refusal or (self._service.count_request(self) if is_counted else None)
 
     def _refuse(self, request: object, error: Error) -> bytes:

@@ -42,7 +42,7 @@ from fileserver.model.commands import (
     content_in,
 )
 from fileserver.model.contents import PIECE_BYTES, pieces_of, size_of
-from fileserver.model.errors import Busy, Error, NotApplied, Reason
+from fileserver.model.errors import OVERLOADED, Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.users import OPERATOR
@@ -55,6 +55,7 @@ from fileserver.server.service.caller import Caller
 from fileserver.server.service.links import LinkSigner
 from fileserver.server.service.listing_memory import ListingMemory
 from fileserver.server.service.metadata import metadata_bytes_in
+from fileserver.server.service.new_clients import NewClients
 from fileserver.server.service.reader import Admit, Reader
 from fileserver.server.service.scheduler import (
     BUDGET_MAX,
@@ -145,6 +146,7 @@ class Service:
         self._reads = QueryBatch(Barrier.READ, self._observe_barrier)
         self._other_queries: dict[Barrier, QueryBatch] = {}
         self._refusal: Error | None = None
+        self._new_clients: Final = NewClients()
         self._seen_version = self.store.version
         self._own_commands = 0  # Applied since `_seen_version`.
 
@@ -199,18 +201,22 @@ class Service:
         self.stagings.tick()
         self.access.answer_failed_sign_ins()
         self.activity.tick()
+        self._new_clients.tick()
         self.access.counts.forget_others(self.store.users.by_name)
 
     # For connections
 
-    def refusal(self, proposal: Proposal) -> Error | None:
+    def refusal(self, caller: Caller, proposal: Proposal) -> Error | None:
         """Return why a proposal can't be accepted now, if so."""
         declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
         if (too_new := self._backend.upgrade_needed(proposal)) is not None:
             return too_new
         refusal = self._refusal
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
-            return refusal if not declarations or any(each.needs_memory for each in declarations) else None
+            if not declarations or any(each.needs_memory for each in declarations):
+                return refusal
+            is_new_client = proposal.once is not None and proposal.once.number == 1
+            return OVERLOADED if is_new_client and not self._new_clients.admit(self.access.user_of(caller)) else None
         if isinstance(refusal, NotApplied | Busy) and refusal.reason is Reason.DISK_FULL:
             if not declarations or any(each.needs_disk for each in declarations):
                 return NotApplied(Reason.DISK_FULL)
