@@ -20,7 +20,7 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, MutableMapping
 from functools import partial
 from heapq import merge
 from itertools import accumulate, chain, islice, takewhile, tee
@@ -38,6 +38,8 @@ from fileserver.store.tables.sharded_dict import ShardedDict
 
 SAVED_FILE_BYTES: Final = 300
 """The memory that a saved record takes, in addition to its content."""
+_SHARDED_FROM: Final = 10_000
+"""Enlarging one dictionary of many more saved records would stall the server. Most views save next to none."""
 _AFTER_SLASH: Final = b"0"
 _NO_RECORDS: Final = ShardedDict[bytes, StoredFile]()
 
@@ -67,7 +69,7 @@ class StoreView:
     """The table's open views, this one included."""
     _cursor: bytes | None = attrs.field(default=None, init=False)
     """The last name read."""
-    _saved: dict[bytes, StoredFile] = attrs.field(factory=dict, init=False, repr=False)
+    _saved: MutableMapping[bytes, StoredFile] = attrs.field(factory=dict, init=False, repr=False)
     """Old records of files that have changed since; `NO_FILE` for files created since."""
     _removed_names: SortedList = attrs.field(factory=SortedList, init=False, repr=False)
     """Names of saved files that have been removed from the table."""
@@ -116,6 +118,10 @@ class StoreView:
     def save(self, name: bytes, record: StoredFile) -> None:
         """Save the record of a file that is about to change. Called by the table."""
         if name.startswith(self._prefixes) and self._is_to_come(name) and name not in self._saved:
+            if type(self._saved) is dict and len(self._saved) >= _SHARDED_FROM:
+                sharded = ShardedDict[bytes, StoredFile]()
+                sharded.set_all([*self._saved], self._saved.values())
+                self._saved = sharded
             self._saved[name] = record
             self.saved_bytes += _memory_of(record)
 
@@ -140,7 +146,7 @@ class StoreView:
         if not self.closed:
             self._open_views.remove(self)
             self._records = _NO_RECORDS  # A snapshot may replace the table, whose content has to be freed then.
-            self._saved.clear()
+            self._saved = {}
             self.saved_bytes = 0
             self._removed_names.clear()
 
@@ -218,9 +224,9 @@ class PathView(StoreView):
 
     def save(self, name: bytes, record: StoredFile) -> None:
         """Save the record of a file that is about to change. Called by the table."""
-        count = len(self._saved)
+        saved_bytes = self.saved_bytes
         StoreView.save(self, name, record)
-        if len(self._saved) > count:
+        if self.saved_bytes > saved_bytes:
             self._saved_names.add(name)
 
     def name_removed(self, name: bytes) -> None:
