@@ -30,14 +30,13 @@ COPIED = (
 )
 LEFT_OUT = (
     "bin/assignment",
-    "docs/raft.md",
     "tests/course/assignment.py",
     "tests/course/gaps.py",
     "tests/project",
     "tests/stage5_evidence/planted",
     "tests/stage5_evidence/simulation/test_planted_bugs.py",
 )
-"""These quote the solution, or need what does."""
+"""Files that quote the solution, or need one that does."""
 HANDOUT = "ASSIGNMENT.md"
 _WIDTH = 120
 _INTRODUCTION = """\

@@ -36,12 +36,13 @@ GAPS = (
     Gap(1, HANDLERS, "require_version_or_absence",
         "Accept a missing file if the version is 0. Otherwise the rules of require_version apply."),
     Gap(1, HANDLERS, "append",
-        "Call changes.append with the name, the content, the deadline, and the file's attributes, which are () for a "
-        "new file. It returns the new file. Return its version.", first="return"),
+        "Return the version of the file that changes.append makes. An existing file keeps its attributes, and also its "
+        "deadline if the exptime is KEEP_EXPTIME. See changes.deadline_us.", first="deadline_us ="),
     Gap(1, FILES, "deadline_after", "A second has MICROSECONDS. An exptime of 0 or less means never."),
     Gap(1, FILES, "remaining_seconds", "A file that has a deadline has at least 1 second left, since 0 means never."),
     Gap(1, TABLE, "FileTable.count_due",
-        "self.deadlines is a sorted list of (deadline_us, version, name), if self.may_expire. It has bisect_left."),
+        "self.deadlines is a SortedList of (deadline_us, version, name). Its bisect_left takes a tuple, and (t,) sorts "
+        "before every entry with the deadline t."),
     Gap(1, TABLE, "FileTable.expire",
         "Take the first names from self.deadlines. self.get looks a file up, and self.remove removes it."),
 
@@ -103,9 +104,11 @@ GAPS = (
         first="if raft.known_commit_index >", starter="pass"),
     Gap(4, FOLLOWER, "Following._accept",
         "The leader counts on these entries, so they must survive a crash. The disk has the log up to "
-        "raft.disk.persisted_index.", first="if match_index <=", starter="raft.answer(leader_id, result)"),
+        "raft.disk.persisted_index. If it has them already, use raft.answer, so that the answer to a heartbeat doesn't "
+        "wait for a save.", first="if match_index <=", starter="raft.answer(leader_id, result)"),
     Gap(4, CORE, "Core.answer",
-        "A server that forgot its vote in a crash could vote twice in a term. See self.disk.hard_state_is_saved.",
+        "A server that forgot its vote in a crash could vote twice in a term. But wait for a save only if one is "
+        "needed: see self.disk.hard_state_is_saved.",
         starter="self.send(to, message)"),
 
     Gap(5, SNAPSHOTS, "snapshot_taken",

@@ -27,17 +27,28 @@ class Score:
     """A plugin for pytest that counts the tests of one part."""
 
     def __init__(self) -> None:
-        self.tests: set[str] = set()
+        self.tests = self.passed = 0
         self.failures: dict[str, str] = {}
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        self.tests = len(session.items)
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
             self.failures[report.nodeid] = f"The code can't be loaded:\n{_indented(report.longreprtext, -8)}"
 
     def pytest_runtest_makereport(self, item: pytest.Function, call: pytest.CallInfo) -> None:
-        self.tests.add(item.nodeid)
+        if call.when == "call" and call.excinfo is None:
+            self.passed += 1
         if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
             self.failures.setdefault(item.nodeid, _explain(item, call.excinfo))
+            if _is_timeout(call.excinfo):  # Each further test would probably take as long.
+                self.failures = {item.nodeid: self.failures[item.nodeid], **self.failures}
+                item.session.shouldstop = "the code doesn't return"
+
+
+def _is_timeout(error: pytest.ExceptionInfo) -> bool:
+    return error.errisinstance(pytest.fail.Exception) and "Timeout" in str(error.value)
 
 
 def _indented(text: str, start: int = 0) -> str:
@@ -46,11 +57,17 @@ def _indented(text: str, start: int = 0) -> str:
 
 def _explain(item: pytest.Function, error: pytest.ExceptionInfo) -> str:
     """Say which rule is broken, and where that showed."""
-    last = [entry for entry in error.traceback if Path(entry.path).is_relative_to(ROOT)][-1]
-    place = f"{Path(last.path).relative_to(ROOT)}:{last.lineno + 1}"
+    ours = [each for each in error.traceback if ROOT in (up := Path(each.path).parents) and ROOT / ".venv" not in up]
+    last = (ours or error.traceback)[-1]
+    place = f"{os.path.relpath(last.path, ROOT)}:{last.lineno + 1}"
     if error.errisinstance(NotImplementedError):
         return f"{error.value} is still empty: see {place}"
-    lines = [f"This doesn't hold: {item.name.removeprefix('test_').replace('_', ' ')}"]
+    if _is_timeout(error):
+        return f"The code doesn't return, so the other tests weren't run. It was interrupted at {place}"
+    subject = item.cls.__name__.removeprefix("Test").lower() + " " if item.cls else ""
+    lines = [f"This doesn't hold: {subject}{item.originalname.removeprefix('test_').replace('_', ' ')}"]
+    if case := getattr(item, "callspec", None):
+        lines.append(_indented("with " + ", ".join(f"{name}={value!r}" for name, value in case.params.items())))
     if rule := inspect.getdoc(item.function):
         lines.append(_indented(rule.strip()))
     lines += [f"At {place}:", _indented(str(last.statement.deindent())), _indented(error.exconly(tryshort=True))]
@@ -65,8 +82,9 @@ def grade(number: int) -> bool:
         pytest.main(
             ["-m", f"assignment(part={number})", "-p", "no:cacheprovider", *limit, *part.paths], plugins=[score]
         )
-    passed = len(score.tests - score.failures.keys())
-    sys.stdout.write(f"Part {number}, {part.title}: {passed} of {len(score.tests)} tests pass\n")
+    result = f"{score.passed} of {score.tests} tests pass" if score.tests else "no test can run"
+    sys.stdout.write(f"Part {number}, {part.title}: {result}\n")
+    sys.stdout.flush()
     if score.tests and not score.failures:
         return True
     sys.stdout.write(textwrap.indent(next(iter(score.failures.values()), output.getvalue()), "  ") + "\n")

@@ -12,7 +12,8 @@ class Part(NamedTuple):
 
 _STORE = "tests/stage1_fileserver/store"
 _PAPER = "tests/stage2_statemachine/paper"
-_RULES = (f"{_PAPER}/test_figure.py", f"{_PAPER}/test_elections.py")
+_PITFALLS = f"{_PAPER}/test_pitfalls.py"
+_RULES = (f"{_PAPER}/test_figure.py", f"{_PAPER}/test_elections.py", _PITFALLS)
 
 PARTS = {
     1: Part(
@@ -37,7 +38,7 @@ Before an election, a server asks whether it would win. This *pre-vote* is writt
         """Read section 5.3 of the paper, and the methods of `Log` in `statemachine/state/log.py`. Indexes begin at 1,
 and `log.term_at(0)` is 0. An entry is just bytes, and all entries of one message have the same term, `entries_term`.
 Change the log only through `raft.append_to_log` and `raft.truncate_log`, which also see to the disk. Messages can be
-late or arrive twice.""",
+late or arrive twice. After a refusal, our leader goes back by whole terms, as at the end of that section.""",
     ),
     4: Part(
         "commitment and persistence",
@@ -48,7 +49,7 @@ everything up to now is on disk. The gaps of this part have code that was good e
     ),
     5: Part(
         "snapshots",
-        (f"{_PAPER}/test_snapshots.py", "tests/stage2_statemachine/test_random_faults.py"),
+        (f"{_PAPER}/test_snapshots.py", _PITFALLS, "tests/stage2_statemachine/test_random_faults.py"),
         """Read section 7 of the paper. A snapshot replaces the entries up to `log.base_index`. The caller writes and
 reads the files, so Raft only decides what to send, to keep and to drop. The last tests run whole clusters under random
 faults, and can find mistakes of earlier parts.""",
