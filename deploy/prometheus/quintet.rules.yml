@@ -1,5 +1,5 @@
 # Alerts for Prometheus. docs/operations.md says what to do about each.
-# Those that use quintet_problem agree with `bin/fs health`, which has the details.
+# The alerts that use quintet_problem agree with `bin/fs health`, which has the details.
 groups:
   - name: quintet
     rules:

@@ -255,7 +255,7 @@ def _join_token(words: tuple[str, ...], file: str | None) -> JoinToken:
     """Return the token from the command line, a file or the environment. Errors never quote it."""
     if words and file is not None:
         raise click.UsageError("pass either TOKEN or --token-file")
-    if file not in (None, "-") and not os.path.lexists(file):  # It may be the token itself.
+    if file not in (None, "-") and not os.path.lexists(file):  # The argument may be the token itself.
         raise SetupError("--token-file: there is no such file; to pass the token itself, leave out the option's name")
     try:
         if file == "-":  # In a container, /dev/stdin may belong to another user.

@@ -38,7 +38,7 @@ class Login(NamedTuple):
     def with_members(self, members: Collection[Address]) -> Login:
         """Return the login with the members that a status lists.
 
-        Only a cluster on this machine can have members on loopback. For another, such addresses lead to strangers.
+        Only a cluster on this machine can have members on loopback. For another, such addresses lead elsewhere.
         """
         is_local = any(is_loopback(each.host) for each in self.servers)
         usable = {it for it in members if it.host not in ALL_INTERFACES and (is_local or not is_loopback(it.host))}

@@ -50,7 +50,7 @@ class Join:
     """Let a machine join (:mod:`fileserver.server.backend.admissions`). The answer is a JSON object too."""
 
     ticket: bytes
-    """That of a join token, in hexadecimal."""
+    """The ticket of a join token, in hexadecimal."""
     document: bytes
 
 

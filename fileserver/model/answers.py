@@ -126,7 +126,7 @@ class Users:
 
     users: Sequence[User]
     salts: Mapping[Name, bytes] = attrs.field(factory=dict)
-    """Those of their tokens. With the same salt, the store can tell whether a new token is the present one."""
+    """The salts of their tokens. With the same salt, the store can tell whether a new token is the present one."""
 
 
 @value

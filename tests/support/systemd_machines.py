@@ -31,7 +31,7 @@ import attrs
 ROOT: Final = Path(__file__).resolve().parents[2]
 PACKAGES: Final = "systemd,systemd-sysv,dbus,python3,python3-venv,iproute2,ca-certificates,sudo,fuse3,procps"
 PYTHON_VERSION: Final = "3.11"
-"""That of Debian 12."""
+"""The version that Debian 12 has."""
 ENVIRONMENT: Final = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "HOME": "/root", "LANG": "C.UTF-8"}
 BOOT: Final = """
 cd "$1"
@@ -63,7 +63,7 @@ def sh(*command: object) -> str:
 def until(what: str, condition: Callable[[], object], seconds: float = 180) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
+        assert time.monotonic() < deadline, f"timed out before {what}"
         time.sleep(0.2)
 
 

@@ -30,7 +30,7 @@ WINDOW_US: Final = 10 * MICROSECONDS
 CLIENTS_MAX: Final = 500
 FOLDERS_MAX: Final = 50
 LOCKS_MAX: Final = 200
-"""These three limit the answer."""
+"""The limits of the answer's three lists."""
 _FOLDER_LEVELS: Final = 2
 _FOLDER_BYTES_MAX: Final = 200
 _SAMPLES_MAX: Final = 4

@@ -17,7 +17,7 @@ class UserCounts:
     reads: Counter[Name] = attrs.field(factory=Counter)
     changes: Counter[Name] = attrs.field(factory=Counter)
     limited: Counter[Name] = attrs.field(factory=Counter)
-    """Those that the user's limit has refused."""
+    """The requests that the user's limit has refused."""
 
     def forget_others(self, users: Collection[Name]) -> None:
         """Drop the counts of former users, once there are more of these than of users. That is cheap to find out."""
