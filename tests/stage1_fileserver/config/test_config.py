@@ -394,3 +394,24 @@ def test_a_host_has_its_addresses_or_none(monkeypatch: pytest.MonkeyPatch) -> No
     assert resolve("127.0.0.1") == ["127.0.0.1"]
     monkeypatch.setattr(socket, "getaddrinfo", fail)  # The real resolver would ask the network.
     assert resolve("unknown") == []
+
+
+def test_the_settings_of_a_server_that_has_joined() -> None:
+    tls = {"cert": "server.pem", "ca": "ca.pem"}
+    joined = attrs.evolve(
+        local_cluster(nodes=1, host="10.0.0.2", port=8080),
+        tls=tls,
+        authority_key="ca.key",
+        certificate_lifetime_seconds=60,
+        wants_vote=True,
+        replaces=3,
+    )
+    assert parse_config(joined.to_json()) == joined
+    for mistake, why in (
+        ({"authority_key": ""}, "authority_key: must be the path of a file"),
+        ({"tls": tls | {"peer": False}}, 'authority_key: needs "tls" for the peer port'),
+        ({"tls": tls | {"key": "server.key"}}, 'without "key"'),
+        ({"certificate_lifetime": 19}, "certificate_lifetime"),
+    ):
+        with pytest.raises(ConfigError, match=why):
+            parse_config(json.dumps(json.loads(joined.to_json()) | mistake))

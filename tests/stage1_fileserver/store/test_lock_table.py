@@ -126,6 +126,7 @@ def test_ending_all_leases_leaves_nothing_behind(store: Store) -> None:
     run(plain, write(b"d/a"))
     run(store, lock(b"one", b"x0-1"), lock(b"one", b"x0-1", b"gone", 7), lock(b"two", b"x0-1"))
     assert store.state_hash() != plain.state_hash()
+    assert store.locks.count_claims(b"one") == len(store.locks.claims_of(b"one")) > 0
     assert run(store, renew(b"one", 0), renew(b"two", 0), renew(b"unknown", 0)) == [1, 1, 1]
     assert (store.locks.digest, [*store.snapshot()]) == (0, [*plain.snapshot()])
 
