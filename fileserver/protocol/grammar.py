@@ -1,6 +1,6 @@
 """The grammar of request lines. To add a request, add a `Rule` to `RULES`: parser, encoder and help follow from it.
 
-docs/protocol.md describes the requests, except for these, which are only for ``bin/fs``, mounts and the gateway:
+docs/reference/protocol.md describes the requests, except for these, which are only for ``bin/fs``, mounts and the gateway:
 
 * ``backup`` and ``export-all`` put users and quotas in front of a ``dump`` or ``export``, and ``import``,
   ``import-file`` and ``import-end`` load them.

@@ -1,4 +1,4 @@
-"""``bin/bench suite``: many loads on a fresh cluster, how the cost grows, and the tables of docs/performance.md."""
+"""``bin/bench suite``: many loads on a fresh cluster, how the cost grows, and docs/reference/performance.md."""
 
 from __future__ import annotations
 
