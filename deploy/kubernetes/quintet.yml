@@ -137,7 +137,7 @@ spec:
           lifecycle: # Go on serving until the others can do without this server, and quintet-client sends nobody here.
             preStop:
               exec: {command: [sh, -c, 'quintet-fs health --without "$SERVER_ID" --wait 2m; sleep 3']}
-          resources: # See "Sizing" in docs/operations.md.
+          resources: # See "Sizing" in docs/reference/operations.md.
             requests: {cpu: 500m, memory: 2Gi}
             limits: {memory: 2Gi}
           securityContext:

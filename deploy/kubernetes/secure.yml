@@ -126,7 +126,7 @@ spec:
                   - sh
                   - -c
                   - cd /var/lib/quintet; set -- server-*; [ ! -d "$1" ] || quintet-fs health --without "${1#server-}" --wait 2m; sleep 3
-          resources: # See "Sizing" in docs/operations.md.
+          resources: # See "Sizing" in docs/reference/operations.md.
             requests: {cpu: 500m, memory: 2Gi}
             limits: {memory: 2Gi}
           securityContext:

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/operations.md says what to do about each.
+# Alerts for Prometheus. docs/reference/operations.md says what to do about each.
 # The alerts that use quintet_problem agree with `bin/fs health`, which has the details.
 groups:
   - name: quintet

@@ -1,6 +1,7 @@
 """Random requests to which memcached and Quintet must give the same replies.
 
-They avoid the differences that docs/memcached.md lists. Expiry times are far apart, so the test's speed is irrelevant.
+They avoid the differences that docs/reference/memcached.md lists. Expiry times are far apart, so the test's speed is
+irrelevant.
 """
 
 from __future__ import annotations

@@ -82,7 +82,7 @@ def test_alerts_and_the_manual_know_the_kinds_of_problems() -> None:
 
 
 def test_the_manual_has_every_alert() -> None:
-    manual = (ROOT / "docs/operations.md").read_text()
+    manual = (ROOT / "docs/reference/operations.md").read_text()
     assert re.findall(r"- alert: (\w+)", RULES.read_text()) == re.findall(
         r"^\| `(Quintet\w+)` \|", manual, re.MULTILINE
     )
