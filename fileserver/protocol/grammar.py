@@ -1,25 +1,6 @@
 """The grammar of request lines. To add a request, add a `Rule` to `RULES`: parser, encoder and help follow from it.
 
-docs/reference/protocol.md describes the requests, except for these, which are only for ``bin/fs``, mounts and the gateway:
-
-* ``backup`` and ``export-all`` put users and quotas in front of a ``dump`` or ``export``, and ``import``,
-  ``import-file`` and ``import-end`` load them.
-* ``salvage [<settings> [<prefix>]]`` is an ``export`` that says ``CHECKING`` while it verifies a large file, and
-  ``LOST <name>`` for an unreadable one. If ``<settings>`` is 1, it includes users and quotas.
-* ``salvage-all`` adds rules and kept versions, and ``import-version`` loads these. If ``<origins>`` is 1, the ``DUMP``
-  line may end in `` 1``. Files then have ``#<origin>``, numbers with commas between, which ``attributes`` takes back.
-  With content, a line ``FINGERPRINTS`` precedes each group of files, and those that the content lists come empty.
-  If ``<keys>`` is 1, the users have their secret keys. ``note-backup`` says that a backup is complete and flushed.
-* ``version``, ``all-versions``, ``mark-deleted``, ``delete-version`` and ``lifecycle`` serve S3's versioning.
-* ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
-* ``tag`` and ``check-tags`` replace and check the tags of a version.
-* ``set-key`` replaces a user's secret key, and ``add-key`` sets one only for a user without a key.
-* ``replace-secret`` sets a key, or the salt and hash of a token. The previous one works for ``<exptime>`` more seconds.
-* ``lease``, ``resume-lease``, ``check-lease``, ``set-locks`` and ``locks`` serve mounts
-  (:mod:`fileserver.model.file_locks`).
-* ``find`` describes the file with an identity, and ``excerpt`` is a ``fetch`` with ``#<identity>`` before the date.
-* ``locate``, ``get-key``, ``get-bucket``, ``act-as``, ``continue-as`` and ``wrong-signature`` get ``ERR_DENIED`` on
-  every port.
+docs/reference/requests.md is generated from the rules, and docs/reference/protocol.md describes the replies.
 """
 
 from __future__ import annotations
