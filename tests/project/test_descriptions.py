@@ -102,6 +102,9 @@ def test_links_lead_to_pages_and_headings_that_exist() -> None:
 
 def test_sources_name_pages_that_exist() -> None:
     sources = [each for package in PACKAGES for each in (ROOT / package).rglob("*.py")]
-    for source in (*sources, *ROOT.glob("deploy/*/*")):
-        for named in re.findall(r"\bdocs/[\w/]+\.md", source.read_text()):
+    for source in (*sources, *ROOT.glob("deploy/*/*"), *filter(Path.is_file, ROOT.glob("bin/*"))):
+        text = re.sub(r"\s*\n[# ]*", " ", source.read_text())
+        for heading, named, anchor in re.findall(r'(?:"([^"]+)" in )?\b(docs/[\w/-]+\.md)#?([\w-]*)', text):
             assert (ROOT / named).exists(), f"{source} names {named}"
+            assert not anchor or anchor in anchors_of(ROOT / named), f"{source} names {named}#{anchor}"
+            assert not heading or f"# {heading}\n" in prose_of(ROOT / named), f"{source} names {heading} in {named}"

@@ -1,0 +1,43 @@
+"""The guides stay short, each page can be found, and the generated pages agree with the code."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from fileserver.protocol.grammar import RULES
+from tests.project.reference_pages import HOW_TO_UPDATE, PAGES, PYTHON_NAME, REFERENCE, sections_about
+from tests.runner import ROOT
+
+DOCS = ROOT / "docs"
+GUIDE_WORDS_MAX = 15_000
+MOVED = {"configuration.md", "performance.md", "protocol.md"}
+"""These only point to the reference, for links from release 0.4.0."""
+
+
+def test_the_guides_stay_within_their_limit() -> None:
+    words = sum(len(page.read_text().split()) for page in DOCS.glob("*.md") if page.name != "raft.md")
+    assert words <= GUIDE_WORDS_MAX, "move details to docs/reference/, and don't squeeze sentences"
+
+
+def test_the_index_lists_every_page() -> None:
+    listed = {DOCS / path for path in re.findall(r"\]\(([^)#]+)", (DOCS / "README.md").read_text())}
+    assert {*DOCS.rglob("*.md")} - listed == {DOCS / name for name in (*MOVED, "README.md")}
+
+
+def test_the_generated_pages_are_current(tmp_path: Path) -> None:
+    # In this process, other tests may have adapted the help to the names of installed programs.
+    subprocess.run([sys.executable, "-m", "tests.project.reference_pages", tmp_path], cwd=ROOT, check=True)
+    for name in PAGES:
+        assert (REFERENCE / name).read_text() == (tmp_path / name).read_text(), f"run {HOW_TO_UPDATE}"
+
+
+def test_the_reference_describes_every_request() -> None:
+    assert [word for word in RULES if not sections_about(word.decode())] == [], "add them to reference/protocol.md"
+
+
+def test_the_reference_sends_no_reader_to_the_source() -> None:
+    assert PYTHON_NAME.findall((REFERENCE / "requests.md").read_text()) == [], "add plain words in reference_pages.py"
+    assert [page.name for page in REFERENCE.glob("*.md") if re.search(r"fileserver/\S*\.py", page.read_text())] == []
