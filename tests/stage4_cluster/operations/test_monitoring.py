@@ -19,6 +19,7 @@ import trio
 
 from fileserver.model.problems import SEVERITIES
 from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.effort import slow
 from tests.support.scraping import scrape_leader
 
 DASHBOARD: Final = ROOT / "deploy/grafana/quintet.json"
@@ -51,7 +52,7 @@ def needs(program: str) -> pytest.MarkDecorator:
 
 @needs("promtool")
 @pytest.mark.parametrize(
-    ("command", "file"), [("check config", "prometheus.yml"), ("test rules", "quintet.rules.test.yml")]
+    ("command", "file"), [("check config", "prometheus.yml"), slow("test rules", "quintet.rules.test.yml")]
 )
 async def test_promtool_accepts_the_configuration_and_the_alerts(command: str, file: str) -> None:
     check = await trio.run_process(

@@ -10,6 +10,7 @@ from socket import create_connection
 from threading import Event
 
 import boto3
+import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
@@ -65,6 +66,7 @@ def program(servers: Cluster, server: int, token: str, key: str, stack: ExitStac
     return lambda: [by_line(), by_http(), by_memcached("1"), by_s3()]
 
 
+@pytest.mark.slow
 def test_a_rotation_under_load_fails_no_request(monkeypatch) -> None:
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     with cluster(3, election_timeout_ms=[3000, 6000]) as servers, ExitStack() as stack:

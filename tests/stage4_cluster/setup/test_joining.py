@@ -126,6 +126,7 @@ def test_ports_and_members_that_do_not_fit(single):
     assert "server 7 can't be replaced, as it isn't a member" in refusal(single, token, "--replace", "7")
 
 
+@pytest.mark.slow
 def test_machines_join_at_once_and_one_that_never_starts_delays_nobody(site, monkeypatch):
     first, *others = site.machines[:4]
     site.found().start()
@@ -212,6 +213,7 @@ def test_a_cluster_that_was_configured_by_hand_has_no_tokens(site):
     assert "add servers to this one with members add" in one_line(site.fs(first, "members", "invite"))
 
 
+@pytest.mark.slow
 def test_machines_join_again_after_a_lost_majority(site):
     first, second = site.machines[:2]
     site.found().start()
