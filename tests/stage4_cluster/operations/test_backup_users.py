@@ -42,10 +42,10 @@ async def test_every_server_knows_the_last_backup_also_after_a_restart(
     assert (done.returncode, done.stderr) == (0, "")
     (date,) = await dates()
     assert metric() == pytest.approx(datetime.fromisoformat(date).timestamp(), abs=0.001)
+
+    await cluster.stop(1, 2, 3)  # A thread writes the audit log, which is complete only now.
     events = map(json.loads, (cluster.place(1) / "audit.log").read_text().splitlines())
     assert [each["event"] for each in events if each["user"] == "job"][-1] == "backup completed"
-
-    await cluster.stop(1, 2, 3)
     await cluster.start()
     with Client(address, auth=("root", root)) as client:
         client.write("b", b"1")  # The servers have applied their logs once they agree on this.

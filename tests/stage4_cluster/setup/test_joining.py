@@ -44,6 +44,16 @@ def refusal(site, *arguments):
     return one_line(done)
 
 
+def audit_log(site):
+    """Return the first server's audit log. A thread writes it, so wait for an event that comes after all others."""
+    path, marker = site.machines[0].directory / "server-1/audit.log", f"marker-{time.monotonic_ns()}"
+    with site.admin(site.machines[0]) as admin:
+        admin.users.add(marker, read=["none/"])
+        admin.users.remove(marker)
+    until(lambda: path.read_text().count(marker) == 2, PATIENCE_SECONDS)
+    return path.read_text()
+
+
 def test_the_cluster_is_closed_and_every_port_is_encrypted(single):
     first = single.machines[0]
     with single.admin(first) as admin, Client(first.address, tls=single.tls) as anybody:
@@ -84,17 +94,17 @@ def test_tokens_that_are_not_valid(single):
     assert single.fs(first, "members", "invite", "--revoke").returncode == 0
     assert "was revoked" in refusal(single, text)
 
-    logs = "".join((first.directory / "server-1" / name).read_text() for name in ("server.log", "audit.log"))
+    logs = audit_log(single) + (first.directory / "server-1/server.log").read_text()
     assert all(each in logs for each in ("invitation made", "invitations revoked", '"request": "join"'))
     assert not any(each in logs for each in (text, token.ticket.hex(), single.admin_token))
 
 
 def test_a_server_of_another_cluster_gets_no_ticket(single):
-    log = single.machines[0].directory / "server-1/audit.log"
     token = JoinToken.parse(single.invite(single.machines[0]))
-    before = log.read_text()
+    before = audit_log(single)
     assert "it belongs to another cluster" in refusal(single, token._replace(pin=bytes(16)).text())
-    assert log.read_text() == before
+    added = [json.loads(line)["event"] for line in audit_log(single).removeprefix(before).splitlines()]
+    assert {*added} <= {"signed in", "user set", "user removed"}
 
 
 def test_a_cluster_that_does_not_run(single):
