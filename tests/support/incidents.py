@@ -1,15 +1,18 @@
-"""Clients that cause trouble on the aged cluster, for the tests of ``bin/fs`` and of the page."""
+"""Trouble on the aged cluster, for the tests of ``bin/fs`` and of the page."""
 
 from __future__ import annotations
 
 import fcntl
+import shutil
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.support.aged_cluster import UPGRADED, AgedCluster
-from tests.support.clusters import program_environment
+import trio
+
+from tests.support.aged_cluster import RESTARTED, UPGRADED, AgedCluster
+from tests.support.clusters import Mount, noise, program_environment
 from tests.support.mounts import Mounted, python, require_mounts
 from tests.support.s3_clients import flooding, s3_client
 
@@ -52,3 +55,36 @@ def mount_with_lock(aged: AgedCluster, server: int, path: Path) -> Iterator[Moun
             yield mount
         finally:
             mount.process.send_signal(signal.SIGCONT)  # The holder can't end while its mount is stopped.
+
+
+async def restart(aged: AgedCluster, server: int, variables: dict[str, str] | None = None) -> None:
+    """Restart a server as the manual says, on its own machine."""
+    aged.fs(server, f"health --without {server} --wait 50s")
+    await aged.stop(server)
+    usual, aged.variables = aged.variables, aged.variables | (variables or {})
+    aged.launch(server)
+    aged.variables = usual
+    aged.fs(server, "health --wait 50s")
+
+
+async def fill_disk_with_kept_versions(aged: AgedCluster, mount: Mount, small: Path) -> None:
+    """Move one server to a small disk, and overwrite ``shop/catalogue`` until that disk is full."""
+    place = aged.place(RESTARTED)
+    await trio.Path(small).mkdir()
+    mount(small, 96 << 20)
+    await aged.stop(RESTARTED)
+    place.symlink_to(shutil.move(place, small))
+    await aged.start(RESTARTED)
+    aged.fs(UPGRADED, f"leader --to {UPGRADED}")
+    with aged.client(UPGRADED) as client:
+        for number in range(30):
+            client.write("shop/catalogue", noise(number, 4 << 20))
+
+
+async def leave_small_disk(aged: AgedCluster) -> None:
+    place = aged.place(RESTARTED)
+    await aged.stop(RESTARTED)
+    moved = place.readlink()
+    place.unlink()
+    shutil.move(moved, place)
+    await aged.start(RESTARTED)

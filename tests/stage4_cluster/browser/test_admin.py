@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import json
 import re
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 import trio
 from playwright.sync_api import Browser, Locator, Page, expect
 
-from tests.support.aged_cluster import REFILLED, SERVERS, UPGRADED, AgedCluster
-from tests.support.incidents import flood_over_s3, mount_with_lock
+from tests.support.aged_cluster import REFILLED, RESTARTED, SERVERS, UPGRADED, AgedCluster
+from tests.support.clusters import ROOT, Mount
+from tests.support.incidents import (
+    fill_disk_with_kept_versions,
+    flood_over_s3,
+    leave_small_disk,
+    mount_with_lock,
+    restart,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 MARKUP = "<img/src=x>"
@@ -25,10 +33,12 @@ def aged(browser: Browser, lasting_aged_cluster: AgedCluster) -> AgedCluster:
 
 
 @contextmanager
-def signed_in(browser: Browser, aged: AgedCluster, server: int, user: str, token: str) -> Iterator[Page]:
+def signed_in(
+    browser: Browser, aged: AgedCluster, server: int, user: str, token: str, scheme: str = "https"
+) -> Iterator[Page]:
     with browser.new_context(ignore_https_errors=True) as context:
         page = context.new_page()
-        page.goto(f"https://127.0.0.1:{aged.port(server) + 100}/#/files/")
+        page.goto(f"{scheme}://127.0.0.1:{aged.port(server) + 100}/#/files/")
         page.get_by_label("User").fill(user)
         page.get_by_label("Token").fill(token)
         page.keyboard.press("Enter")
@@ -59,6 +69,41 @@ def test_a_hung_mount_holds_a_lock(browser: Browser, aged: AgedCluster, tmp_path
         expect(rows_of(page, "Locks")).to_contain_text(["shop/orders.dbtill127.0.0.1exclusive"])
         mount.process.send_signal(signal.SIGSTOP)
         expect(rows_of(page, "Locks")).to_have_count(0)  # The lease has run out.
+
+
+def problems_on(page: Page) -> Locator:
+    page.get_by_role("link", name="Overview", exact=True).click()
+    return page.get_by_role("region", name="Problems")
+
+
+def test_backups_have_stopped(browser: Browser, aged: AgedCluster) -> None:
+    """One server expects a backup every second."""
+    aged.fs(UPGRADED, "backup last-backup")
+    aged.config_file.write_text(json.dumps(json.loads(aged.config_file.read_text()) | {"backup_age_max": 1}))
+    trio.run(restart, aged, RESTARTED)
+    with signed_in(browser, aged, UPGRADED, "root", aged.token) as page:
+        expect(problems_on(page)).to_contain_text("is more than 1 second old")
+    aged.configure(1, 2, 3)
+    trio.run(restart, aged, RESTARTED)
+
+
+def test_kept_versions_fill_the_disk(browser: Browser, mount: Mount, aged: AgedCluster, tmp_path: Path) -> None:
+    trio.run(fill_disk_with_kept_versions, aged, mount, tmp_path / "small")
+    with signed_in(browser, aged, UPGRADED, "root", aged.token) as page:
+        expect(problems_on(page)).to_contain_text(f"disk of server {RESTARTED} is full, and kept versions take more")
+    aged.fs(UPGRADED, "purge shop/catalogue")
+    aged.fs(UPGRADED, "health --wait 50s")
+    trio.run(leave_small_disk, aged)
+
+
+def test_one_server_was_left_on_the_old_release(browser: Browser, release_0_4: Path, tmp_path: Path) -> None:
+    with closing(AgedCluster(tmp_path)) as aged:
+        trio.run(aged.age_until_upgrade, release_0_4)
+        aged.checkout = ROOT
+        for server in (UPGRADED, RESTARTED):
+            trio.run(restart, aged, server)
+        with signed_in(browser, aged, UPGRADED, "root", aged.token, "http") as page:
+            expect(problems_on(page)).to_contain_text(f"an older release runs on server {REFILLED}.")
 
 
 def test_users_and_quotas_are_shown_as_text(browser: Browser, aged: AgedCluster) -> None:

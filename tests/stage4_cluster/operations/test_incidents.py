@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -13,11 +12,11 @@ import pytest
 from fileserver import __version__
 from fileserver.lab.torture.preload import Controls, build_library
 from tests.support.aged_cluster import REFILLED, RESTARTED, SERVERS, UPGRADED, AgedCluster
-from tests.support.clusters import ROOT, Mount, eventually, noise
+from tests.support.clusters import ROOT, Mount, eventually
 from tests.support.forks import NOT_FORKED
+from tests.support.incidents import fill_disk_with_kept_versions, leave_small_disk, restart
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
-MIB = 1 << 20
 
 
 @pytest.fixture
@@ -26,16 +25,6 @@ def clock(tmp_path: Path) -> Iterator[Controls]:
         pytest.skip("changing a server's clock needs a C compiler")
     with closing(Controls(library, tmp_path / "clock")) as controls:
         yield controls
-
-
-async def restart(aged: AgedCluster, server: int, variables: dict[str, str] | None = None) -> None:
-    """Restart a server as the manual says, on its own machine."""
-    aged.fs(server, f"health --without {server} --wait 50s")
-    await aged.stop(server)
-    usual, aged.variables = aged.variables, aged.variables | (variables or {})
-    aged.launch(server)
-    aged.variables = usual
-    aged.fs(server, "health --wait 50s")
 
 
 async def until_health_says(aged: AgedCluster, text: str, exit_status: int) -> str:
@@ -75,16 +64,7 @@ async def test_backups_have_stopped(aged: AgedCluster) -> None:
 
 
 async def test_kept_versions_fill_the_disk(mount: Mount, aged: AgedCluster, tmp_path: Path) -> None:
-    place, small = aged.place(RESTARTED), tmp_path / "small"
-    small.mkdir()
-    mount(small, 96 * MIB)
-    await aged.stop(RESTARTED)
-    place.symlink_to(shutil.move(place, small))
-    await aged.start(RESTARTED)
-    aged.fs(UPGRADED, f"leader --to {UPGRADED}")
-    with aged.client(UPGRADED) as client:
-        for number in range(30):
-            client.write("shop/catalogue", noise(number, 4 * MIB))
+    await fill_disk_with_kept_versions(aged, mount, tmp_path / "small")
     await until_health_says(aged, f"the disk of server {RESTARTED} is full, and kept versions take more than", 4)
     assert aged.run(UPGRADED, f"fs health --without {UPGRADED}").returncode == 4
 
@@ -95,10 +75,7 @@ async def test_kept_versions_fill_the_disk(mount: Mount, aged: AgedCluster, tmp_
 
     aged.fs(UPGRADED, "purge shop/catalogue")
     await until_all_is_well(aged)
-    await aged.stop(RESTARTED)
-    place.unlink()
-    shutil.move(small / place.name, place)
-    await aged.start(RESTARTED)
+    await leave_small_disk(aged)
 
 
 async def test_one_server_was_left_on_the_old_release(release_0_4: Path, tmp_path: Path) -> None:
