@@ -46,7 +46,7 @@ class ClusterSettings:
     keys: Mapping[Name, bytes] = attrs.field(factory=dict, repr=False)
     """The users' secret keys for S3, if the backup was made with them."""
     old_secrets: Mapping[Name, Sequence[OldSecret]] = attrs.field(factory=dict)
-    """They have no credentials, and their deadlines count from the backup."""
+    """These secrets have no credentials, and their deadlines count from the backup."""
 
     @classmethod
     def of(

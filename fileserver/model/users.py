@@ -212,7 +212,7 @@ class User:
 
     @property
     def salt(self) -> bytes:
-        """That of the token."""
+        """The salt of the token."""
         return self.token.partition(b" ")[0]
 
     def credential_of(self, token: bytes) -> int:

@@ -111,7 +111,7 @@ def test_a_wheel_and_python_statemachine_work_together(wheel: Path, tmp_path: Pa
 
 
 def test_the_installer(tmp_path: Path) -> None:
-    """It installs the locked versions for everybody, can be repeated, and a failed upgrade changes nothing."""
+    """bin/install installs the locked versions for everybody, can be repeated, and a failed upgrade changes nothing."""
     checkout, prefix, on_path = tmp_path / "checkout", tmp_path / "opt", tmp_path / "bin"
     shutil.copytree(ROOT, checkout, ignore=shutil.ignore_patterns(".*", "tests", "data", "__pycache__"))
     before = {*checkout.rglob("*")}

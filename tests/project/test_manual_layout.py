@@ -14,7 +14,7 @@ from tests.runner import ROOT
 DOCS = ROOT / "docs"
 GUIDE_WORDS_MAX = 15_000
 MOVED = {"configuration.md", "performance.md", "protocol.md"}
-"""These only point to the reference, for links from release 0.4.0."""
+"""Pages that only point to the reference, for links from release 0.4.0."""
 
 
 def test_the_guides_stay_within_their_limit() -> None:

@@ -76,7 +76,7 @@ def test_an_experiment_ends_at_its_limit(monkeypatch: pytest.MonkeyPatch, limit:
 
 
 PROPORTIONAL: Final = {"versions", "all-versions", "instant", "past", "revert-all"}
-"""These go through the history, the files or the rules without an index, as docs/development/evidence.md explains."""
+"""Requests that scan the history, the files or the rules without an index, as docs/development/evidence.md explains."""
 
 
 @pytest.mark.slow

@@ -75,7 +75,7 @@ class Site:
 
     @property
     def name(self) -> str:
-        """That of the switch's network namespace. Those of the machines and their control groups begin with it."""
+        """The name of the switch's network namespace, and the prefix for the machines and their control groups."""
         return f"quintet-{sha256(bytes(self.directory)).hexdigest()[:8]}"
 
     @property

@@ -58,7 +58,7 @@ def subject_of(request: object) -> Name | None:
 
 
 class Activity:
-    """See the module's docstring."""
+    """Collects the tallies of one server's connections, and reports the busiest clients, folders and locks."""
 
     def __init__(self, store: Store, access: AccessControl, now_us: Callable[[], int]) -> None:
         self._store: Final = store

@@ -81,7 +81,7 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
 
 
 async def _ask_other(address: Address, sign_in: SignIn | None, tls: SSLContext | None) -> Mapping[str, Any] | str:
-    """Ask another server with the sender's own token. Return its answer, or why there is none."""
+    """Ask another server with the sender's own token. Return its answer, or why it failed."""
     driver = AsyncioDriver(partial(open_channel, address.host, address.port, tls))
     session = Session(driver, [address], STATUS_SECONDS, retry=False, greeting=[sign_in] if sign_in else [])
     try:
