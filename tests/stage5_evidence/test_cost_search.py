@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import count
 from typing import Final
 
 import pytest
@@ -94,3 +95,11 @@ def test_a_short_search_finds_nothing_new(words: tuple[bytes, ...], setups: Sequ
         assert is_eviction or finding.recipe.steps[-1].split()[0] in PROPORTIONAL, str(finding)
     assert search.states_count == states_count
     assert search.longest_turn()
+
+
+@pytest.mark.slow
+def test_the_search_gets_past_its_first_stage_if_a_command_has_no_fields() -> None:
+    search = Search(1, [RULES[word] for word in (b"copy", b"revoke-invitations")], SETUPS[1:2])
+    turns = count()
+    assert not [each for each in search.run(lambda: next(turns) > 30) if each.kind == "stall"]
+    assert search.states_count

@@ -142,7 +142,7 @@ class Search:
         for command, setup in product(commands, self._setups):
             yield (*setup, f"N* {command}")
         creators = {state[-1].split()[1]: state[-1] for state, it in reversed(self._kept.items()) if it.files >= SMALL}
-        followers = {rule_of(each): each for each in reversed(commands) if each.split()[1] == EACH_FILE}
+        followers = {rule_of(each): each for each in reversed(commands) if EACH_FILE in each.split()[1:2]}
         pairs = [f"{first} & {second}" for first, second in product(creators.values(), followers.values())][::-1]
         largest = [self._largest[part][-1] for part in ("pieces", "versions") if part in self._largest]
         for state, pair in product((*largest, *self._setups[:2]), pairs):
