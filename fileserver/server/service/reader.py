@@ -368,7 +368,7 @@ class Reader:
         if self._store.unfinished_import is not None:
             return IMPORTING
         rights, own_name = self._access.rights(caller), self._access.user_of(caller)
-        users = [user for _, user in sorted(self._store.users.by_name.items())]
+        users = [*map(self._store.users.by_name.__getitem__, sorted(self._store.users.by_name))]
         visible = [user for user in users if user.name == own_name or rights.cover(user.permissions)]
         if users and not visible:
             return self._access.deny(caller, "users")
@@ -439,7 +439,8 @@ class Reader:
 
 
 def _as_released(user: User) -> User:
-    return attrs.evolve(user, permissions=tuple(each for each in user.permissions if each[0] in LEVELS))
+    known = tuple([each for each in user.permissions if each[0] in LEVELS])
+    return user if known == user.permissions else attrs.evolve(user, permissions=known)
 
 
 def _end_wait(caller: Caller, error: Error | None) -> None:
