@@ -13,7 +13,7 @@ Theory of operation
     ``WRITES``            slots. A `WriteRun` has its fields in order. `OneChange` has kind, name, content or lineage,
                           start, end, deadline, clock and client. Earlier releases also wrote slots as ``CHANGES``
     ``REPLACED``          for consecutive changes of one slot: the first change, and a column for each field of
-                          `Replaced`. Dates and attributes are left out if there are none
+                          `Replaced`. The dates are packed. The last two columns are left out if they are empty
     ``SMALL_ROPES``       the pieces of each content that is `IN_PLAIN` in the next ``WRITES`` or ``REPLACED``; since
                           cluster version 4
     ====================  ============================================================================================
@@ -85,6 +85,18 @@ class _Head(NamedTuple):
     in_lineages: int = 0
 
 
+class _Group(NamedTuple):
+    """What consecutive changes of one slot have replaced, by column."""
+
+    first_change: int
+    versions: Sequence[int]
+    fields: Sequence[Any]
+    """The content, or what stands for it."""
+    dates: Sequence[int]
+    attributes: Sequence[bytes]
+    """Empty if there are none."""
+
+
 def history_chunks(history: History, current_versions: Container[int], writer: PieceWriter) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
     lineages, replaced, bounds = history.lineages, history.replaced, history.transactions.bounds
@@ -120,6 +132,14 @@ def _rope_bytes(rope: Rope) -> int:
     return sum([_CHANGE_BYTES + (len(piece) if type(piece) is bytes else 0) for piece in rope])
 
 
+def _without_ropes(fields: Sequence[Any], ropes: list[Rope]) -> Sequence[Any]:
+    """Return a column with `IN_PLAIN` for each rope, and add these to ``ropes``."""
+    if tuple not in map(type, fields):
+        return fields
+    ropes += [each for each in fields if type(each) is tuple]
+    return [IN_PLAIN if type(each) is tuple else each for each in fields]
+
+
 def _after_ropes(ropes: list[Rope], chunk: bytes) -> Iterator[bytes]:
     """Yield a chunk after its ropes, and empty the list of these."""
     if ropes:
@@ -148,6 +168,7 @@ def _encode_slot(
     versions: range, slot: Slot, current_versions: Container[int]
 ) -> tuple[Sequence[Any], int, list[Rope]]:
     """Return a slot as it goes into a chunk, its size, and its ropes."""
+    ropes: list[Rope] = []
     if isinstance(slot, WriteRun):
         names, contents, sizes, clock_us, deadlines, clients = slot
         optional = (deadlines, clients) if deadlines or clients else ()
@@ -155,15 +176,10 @@ def _encode_slot(
             SHARED if version in current_versions else each for version, each in enumerate(contents, versions.start)
         ]
         size_bytes = sum(sizes) + sum(map(len, names + clients)) + _CHANGE_BYTES * len(names)
-        ropes = []
-        if shared and tuple in map(type, shared):
-            ropes = [each for each in shared if type(each) is tuple]
-            shared = [IN_PLAIN if type(each) is tuple else each for each in shared]
-        return (names, shared, sizes, clock_us, *optional), size_bytes, ropes
+        return (names, shared and _without_ropes(shared, ropes), sizes, clock_us, *optional), size_bytes, ropes
     is_shared = slot.content is not None and versions.start in current_versions
     content = SHARED if is_shared else slot.lineage or slot.content
     size_bytes = len(slot.name) + _CHANGE_BYTES + (len(content) if isinstance(content, bytes) else 0)
-    ropes = []
     if type(content) is tuple:
         ropes, size_bytes, content = [content], size_bytes + _rope_bytes(content), IN_PLAIN
     fields = slot.kind, slot.name, content, slot.start, slot.end, slot.deadline_us, slot.clock_us, slot.client
@@ -171,38 +187,50 @@ def _encode_slot(
 
 
 def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
-    by_first: dict[int, list[tuple[int, Any, int, bytes]]] = {}
+    groups: list[Sequence[Any]] = []
     ropes: list[Rope] = []
-    chunk_bytes, replaced = 0, islice(history.replaced, history.first_with_content - history.first_version, None)
-    for changes in history.versions_by_slot():
-        first = changes.start
-        for change in changes if first >= history.first_with_content else ():
-            version, content, modified_us, packed = next(replaced)
-            is_shared = bool(content) and history.content(version) == content
-            own_bytes = 0 if is_shared else _rope_bytes(content) if type(content) is tuple else len(content or b"")
-            size_bytes = _CHANGE_BYTES + len(packed) + own_bytes
-            if chunk_bytes and chunk_bytes + size_bytes > PIECE_BYTES:
-                # The chunk may be empty, so that a long search doesn't block the server.
-                yield from _after_ropes(ropes, _replaced_chunk(by_first))
-                by_first, chunk_bytes, first = {}, 0, change
-            chunk_bytes += size_bytes
-            if version or content is not None:
-                field = _NO_CONTENT if content is None else None if is_shared else writer.encode([content])[0]
-                if type(field) is tuple:
-                    ropes.append(field)
-                    field = IN_PLAIN
-                by_first.setdefault(first, []).append((version, field, modified_us, packed))
-    if by_first:
-        yield from _after_ropes(ropes, _replaced_chunk(by_first))
+    chunk_bytes = 0
+    for (first, versions, fields, dates, attributes), size_bytes in _replaced_groups(history):
+        if chunk_bytes and chunk_bytes + size_bytes > PIECE_BYTES:
+            # The chunk may be empty, so that a long search doesn't block the server.
+            yield from _after_ropes(ropes, cbor2.dumps((REPLACED, *groups)))
+            groups, chunk_bytes = [], 0
+        chunk_bytes += size_bytes
+        if any(versions) or fields.count(_NO_CONTENT) < len(fields):
+            details = (pack_numbers(dates), attributes) if attributes else (pack_numbers(dates),) if any(dates) else ()
+            groups.append((first, versions, writer.encode(_without_ropes(fields, ropes)), *details))
+    if groups:
+        yield from _after_ropes(ropes, cbor2.dumps((REPLACED, *groups)))
 
 
-def _replaced_chunk(by_first: dict[int, list[tuple[int, Any, int, bytes]]]) -> bytes:
-    groups = []
-    for first, replaced in by_first.items():
-        versions, contents, dates, attributes = zip(*replaced, strict=True)
-        details = (dates, attributes) if any(dates) or any(attributes) else ()
-        groups.append((first, versions, contents, *details))
-    return cbor2.dumps((REPLACED, *groups))
+def _replaced_groups(history: History) -> Iterator[tuple[_Group, int]]:
+    """Yield what each slot has replaced, with its size. This works by column, because every write passes through."""
+    start = history.first_with_content
+    in_runs: list[Content | None] = []  # By change, since asking the history for each takes most of a snapshot's time.
+    for changes, slot in zip(history.versions_by_slot(), history.slots(), strict=True):
+        if changes.start < start:
+            continue
+        in_runs += (slot.contents if type(slot) is WriteRun else None) or [None] * len(changes)
+        versions, contents, dates, attributes = history.replaced.columns(changes)
+        fields: list[Any] = [_NO_CONTENT if each is None else each for each in contents]
+        for at, version in enumerate(versions):
+            may_be_shared = start <= version < changes.stop and contents[at]
+            if may_be_shared and (in_runs[version - start] or history.content(version)) == contents[at]:
+                fields[at] = None
+        yield from _fitted(_Group(changes.start, versions, fields, dates, attributes))
+
+
+def _fitted(group: _Group) -> Iterator[tuple[_Group, int]]:
+    """Yield a group with its size, in parts if it is too large for a chunk."""
+    own = [each for each in group.fields if each and each != _NO_CONTENT]
+    own_bytes = sum([_rope_bytes(each) if type(each) is tuple else len(each) for each in own])
+    size_bytes = _CHANGE_BYTES * len(group.fields) + own_bytes + sum(map(len, group.attributes))
+    if size_bytes <= PIECE_BYTES or len(group.fields) == 1:
+        yield group, size_bytes
+    else:
+        (first, *columns), half = group, len(group.fields) // 2
+        yield from _fitted(_Group(first, *(column[:half] for column in columns)))
+        yield from _fitted(_Group(first + half, *(column[half:] for column in columns)))
 
 
 class HistoryRestore:
@@ -328,8 +356,9 @@ class HistoryRestore:
     def _read_replaced(self, fields: Sequence[Any]) -> None:
         history = self._history
         for first, versions, encoded, *details in fields:
-            dates, attributes = details or ([0] * len(versions), [b""] * len(versions))
-            require_numbers(first, *versions, *dates)
+            dates = unpack_numbers(details[0] if details else 0, len(versions))
+            (attributes,) = details[1:] or [[b""] * len(versions)]
+            require_numbers(first, *versions)
             if not versions or first < history.first_with_content or first <= self._last_change:
                 raise BadSnapshot("replaced content doesn't match a change of the history")
             columns = zip(versions, self._reader.decode(encoded), dates, attributes, strict=True)

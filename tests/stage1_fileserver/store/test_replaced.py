@@ -193,3 +193,14 @@ def test_a_disabled_history_keeps_nothing() -> None:
     store = new_store(History(0))
     run(store, write(b"a", b"1"), write(b"a", b"2"), delete(b"a"))
     assert (store.version, replaced_in(store), read(store, b"a", 2)) == (3, (0, []), None)
+
+
+def test_what_one_run_has_replaced_may_need_several_chunks() -> None:
+    store, names = new_store(History(0)), [b"%d" % number for number in range(100)]
+    run(store, *[write(name, name.ljust(4000)) for name in names])
+    store.history.limit_bytes = 1 << 20  # So the history has these contents only because they are replaced.
+    store.history.restart(store.version + 1)
+    run(store, *[write(name, b"short") for name in names])
+    assert max(map(len, store.snapshot())) < 1.1 * PIECE_BYTES
+    again = reloaded(store)
+    assert [read(again, name, version) for version, name in enumerate(names, 1)] == [it.ljust(4000) for it in names]

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
 from functools import lru_cache
-from itertools import chain, repeat
-from struct import Struct
+from itertools import repeat
+from struct import Struct, unpack_from
 from typing import Any, Final, NamedTuple
 
 import attrs
@@ -118,11 +118,13 @@ class ReplacedTable:
                 self.size_bytes -= size_of(contents[at] or b"") + len(self._attributes.pop(change, b""))
                 contents[at], self._dates[at] = None if contents[at] is None else b"", 0
 
-    def __iter__(self) -> Iterator[tuple[int, Content | None, int, bytes]]:
-        """Return the fields of each `Replaced`. The table must not change meanwhile."""
-        versions = chain.from_iterable(_VERSION.iter_unpack(self._versions))
-        changes = range(self.first_change, self.first_change + len(self._contents))
-        return zip(versions, self._contents, self._dates, map(self._attributes.get, changes, repeat(b"")), strict=True)
+    def columns(self, changes: range) -> tuple[Sequence[int], list[Content | None], list[int], list[bytes]]:
+        """Return the fields of `Replaced` for the changes of a slot. The attributes are empty if there are none."""
+        start, end = changes.start - self.first_change, changes.stop - self.first_change
+        versions = unpack_from(f">{end - start}Q", self._versions, _VERSION.size * start)
+        has_attributes = self._attributes and not self._attributes.keys().isdisjoint(changes)
+        attributes = [*map(self._attributes.get, changes, repeat(b""))] if has_attributes else []
+        return versions, self._contents[start:end], self._dates[start:end], attributes
 
     def with_details(self, file: File, change: int) -> File:
         """Return a version with its date and attributes, if this change has replaced it."""
