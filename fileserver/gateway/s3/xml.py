@@ -16,6 +16,10 @@ _FORBIDDEN: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 _ENTITIES: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
 _TAGS_MAX: Final = 200_000
 """Enough for 10,000 parts. An element takes far more memory and time than its text does."""
+_ATTRIBUTES_MAX: Final = 50_000
+"""Some clients repeat the namespace in each element of each part."""
+_TAG_BYTES_MAX: Final = 32 * 1024
+"""Expat goes through all attributes of a tag before it reports any, so a far longer tag must never reach it whole."""
 
 
 def can_contain(text: str) -> bool:
@@ -62,14 +66,26 @@ def parse(body: bytes, root: str) -> Element:
     """Return the root of a document, without namespaces. Raises ValueError, also if it declares entities."""
     if body.count(b"<") > _TAGS_MAX:
         raise ValueError(f"it has more than {_TAGS_MAX} tags")
-    builder, parser = TreeBuilder(), expat.ParserCreate(namespace_separator=" ")
+    # Expat mustn't resolve namespaces: it would copy a namespace of any length into the name of every element.
+    builder, parser, attribute_count = TreeBuilder(), expat.ParserCreate(), 0
+
+    def start(name: str, attributes: dict[str, str]) -> None:
+        nonlocal attribute_count
+        if (attribute_count := attribute_count + len(attributes)) > _ATTRIBUTES_MAX:
+            raise ValueError(f"it has more than {_ATTRIBUTES_MAX} attributes")
+        builder.start(name.rpartition(":")[2], {})
+
     parser.buffer_text = True
     parser.StartDoctypeDeclHandler = _refuse_doctype
-    parser.StartElementHandler = lambda name, _: builder.start(name.rpartition(" ")[2], {})
-    parser.EndElementHandler = lambda name: builder.end(name.rpartition(" ")[2])
+    parser.StartElementHandler = start
+    parser.EndElementHandler = lambda name: builder.end(name.rpartition(":")[2])
     parser.CharacterDataHandler = builder.data
     try:
-        parser.Parse(body, True)
+        for at in range(0, len(body), _TAG_BYTES_MAX):
+            parser.Parse(body[at : at + _TAG_BYTES_MAX], False)
+            if parser.CurrentByteIndex < at - _TAG_BYTES_MAX:
+                raise ValueError(f"a tag or a comment is longer than {_TAG_BYTES_MAX} bytes")
+        parser.Parse(b"", True)
     except (expat.ExpatError, LookupError) as error:
         raise ValueError(str(error)) from None
     found = builder.close()
