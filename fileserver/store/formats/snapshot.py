@@ -120,7 +120,7 @@ class StoreSnapshot:
         self._header = (HEADER, FORMAT, state.version, state.clock_us, *_Totals.of(state), *unfinished)
         self._stagings = state.stagings.staged()
         self._multipart = state.multipart.copy_unsorted()
-        self._clients = state.clients.copy()
+        self._clients = state.clients.view()
         self._users = state.users.copy()
         self._admissions = state.admissions
         self._last_backup_us = state.last_backup_us
@@ -150,6 +150,7 @@ class StoreSnapshot:
     def close(self) -> None:
         """Stop before the end, so that the store can free what it kept for the snapshot. Can be called repeatedly."""
         self._chunks = iter(())
+        self._clients.close()
         self._view.close()
         self._kept.close()
         self._layouts.clear()
@@ -173,9 +174,10 @@ class StoreSnapshot:
         yield from quota_chunks(self._limits)  # Before all that they count, which is then counted in steps.
         for upload in self._multipart:
             yield from multipart_chunks(upload, self._writer)
-        clients = iter(self._clients.items())
+        clients = iter(self._clients)
         while some := list(islice(clients, CLIENTS_PER_CHUNK)):
             yield encode_clients(some)
+        self._clients.close()
         yield from user_chunks(self._users)
         if any(self._admissions):
             yield cbor2.dumps((ADMISSIONS, *self._admissions))

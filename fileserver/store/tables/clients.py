@@ -10,18 +10,23 @@ Theory of operation
 
     Forgotten clients still take memory until they are removed. Each new client pays for looking at two of the oldest,
     so the table stays in proportion to the clients that are remembered, and no step takes long.
+
+    There can be millions of clients, so a snapshot doesn't copy them. Its `ClientView` shares the blocks of names, and
+    keeps only what changes while it is open.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final, TypeAlias
 
 import attrs
 
 from fileserver.model.commands import Result
 from fileserver.model.errors import Invalid, OutcomeUnknown, Reason
+from fileserver.store.tables.sharded_dict import SHARDS, ShardedDict
 
 REMEMBERED_US: Final = 3600 * 1_000_000
 
@@ -29,23 +34,79 @@ LastChange: TypeAlias = tuple[int, Result, int]
 """Its number, its result, and when it was made, in microseconds of the cluster clock."""
 
 _UNKNOWN: Final[LastChange] = (0, 0, 0)
+_BLOCK_NAMES: Final = 1024
+
+
+@attrs.define(eq=False, repr=False)
+class _Queue:
+    """A queue of names whose middle consists of immutable blocks, so that it can be copied quickly."""
+
+    length: int = 0
+    _first: deque[bytes] = attrs.field(factory=deque)
+    _middle: deque[tuple[bytes, ...]] = attrs.field(factory=deque)
+    _newest: list[bytes] = attrs.field(factory=list)
+
+    def append(self, name: bytes) -> None:
+        self.length += 1
+        self._newest.append(name)
+        if len(self._newest) == _BLOCK_NAMES:
+            self._end_block()
+
+    def pop(self) -> bytes:
+        """Remove the oldest name, and return it."""
+        if not self._first:
+            if not self._middle:
+                self._end_block()
+            self._first.extend(self._middle.popleft())
+        self.length -= 1
+        return self._first.popleft()
+
+    def _end_block(self) -> None:
+        self._middle.append(tuple(self._newest))
+        self._newest.clear()
+
+    def blocks(self) -> list[tuple[bytes, ...]]:
+        """Return all names in order, in blocks that aren't empty."""
+        return [*filter(None, (tuple(self._first), *self._middle, tuple(self._newest)))]
+
+
+@attrs.define(eq=False, repr=False)
+class ClientView:
+    """The clients of a table as they were at one moment."""
+
+    _blocks: list[tuple[bytes, ...]]
+    _last: ShardedDict[bytes, LastChange]
+    _open: list[ClientView]
+    saved: dict[bytes, LastChange] = attrs.field(factory=dict, init=False)
+    """The earlier state of the clients that have changed since."""
+
+    def __iter__(self) -> Iterator[tuple[bytes, LastChange]]:
+        """Return what `ClientTable.items` would have returned."""
+        return ((client, self.saved.get(client) or self._last[client]) for client in chain.from_iterable(self._blocks))
+
+    def close(self) -> None:
+        """Stop keeping what changes. Can be called repeatedly."""
+        if self in self._open:
+            self._open.remove(self)
+        self._blocks, self.saved = [], {}
 
 
 @attrs.define(eq=False, repr=False)
 class ClientTable:
     """The clients of one store, by name."""
 
-    _last: dict[bytes, LastChange] = attrs.field(factory=dict)
-    _queue: deque[bytes] = attrs.field(factory=deque)
+    _last: ShardedDict[bytes, LastChange] = attrs.field(factory=ShardedDict)
+    _views: list[ClientView] = attrs.field(factory=list)
+    _queue: _Queue = attrs.field(factory=_Queue)
     """The names, in the order in which they are looked at to find forgotten clients."""
 
     def __len__(self) -> int:
         """Count the clients, including forgotten ones that haven't been removed yet."""
-        return len(self._last)
+        return self._queue.length
 
     def known_result(self, client: bytes, number: int, clock_us: int) -> Result | None:
         """Return the result of a change that must not be made: it was made already, or can't be. None if it can."""
-        last_number, result, made_at_us = self._last.get(client, _UNKNOWN)
+        last_number, result, made_at_us = self._last.shards[hash(client) % SHARDS].get(client, _UNKNOWN)
         if not last_number or made_at_us + REMEMBERED_US <= clock_us:
             return None if number == 1 else OutcomeUnknown(Reason.CLIENT_UNKNOWN)
         if number > last_number:
@@ -54,10 +115,13 @@ class ClientTable:
 
     def record(self, client: bytes, number: int, result: Result, clock_us: int) -> None:
         """Remember the result of a change that `known_result` has let pass."""
-        if client not in self._last:
+        shard = self._last.shards[hash(client) % SHARDS]
+        if client not in shard:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
-        self._last[client] = number, result, clock_us
+        elif self._views:
+            self._save(client)
+        shard[client] = number, result, clock_us
 
     def record_all(self, clients: Sequence[bytes], numbers: Sequence[int], versions: range, clock_us: int) -> bool:
         """Record several changes in a third of the time, except those with the number 0.
@@ -65,18 +129,22 @@ class ClientTable:
         If one of them has a `known_result`, or its client is forgotten, record nothing and return False.
         """
         oldest_us = clock_us - REMEMBERED_US
-        last = self._last
+        shards = self._last.shards
         changes: dict[bytes, LastChange] = {}
         new = []
         for client, number, version in zip(clients, numbers, versions, strict=True):
             if number:
-                before = changes.get(client) or last.get(client)
+                before = changes.get(client) or shards[hash(client) % SHARDS].get(client)
                 if before is None and number == 1:
                     new.append(client)
                 elif before is None or number <= before[0] or before[2] <= oldest_us:
                     return False
                 changes[client] = (number, version, clock_us)
-        last.update(changes)
+        for client, change in changes.items():
+            shard = shards[hash(client) % SHARDS]
+            if self._views and client in shard:
+                self._save(client)
+            shard[client] = change
         for client in new:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
@@ -85,26 +153,41 @@ class ClientTable:
     def _remove_forgotten(self, clock_us: int) -> None:
         """Look at the next two clients, and remove them if they are forgotten."""
         queue = self._queue
-        for _ in range(min(2, len(queue))):
-            client = queue.popleft()
-            if self._last[client][2] + REMEMBERED_US <= clock_us:
-                del self._last[client]
+        for _ in range(min(2, queue.length)):
+            client = queue.pop()
+            shard = self._last.shards[hash(client) % SHARDS]
+            if shard[client][2] + REMEMBERED_US <= clock_us:
+                self._save(client)
+                del shard[client]
             else:
                 queue.append(client)
 
+    def estimate_remembered(self, clock_us: int) -> int:
+        """Estimate how many clients aren't forgotten, from one client of each block."""
+        oldest_us = clock_us - REMEMBERED_US
+        return sum(len(block) for block in self._queue.blocks() if self._last[block[-1]][2] > oldest_us)
+
     # Snapshots
 
-    def copy(self) -> ClientTable:
-        """Return a copy, which takes milliseconds for a million clients."""
-        return ClientTable(self._last.copy(), self._queue.copy())
+    def view(self) -> ClientView:
+        """Return the clients as they are now. The view has to be closed."""
+        view = ClientView(self._queue.blocks(), self._last, self._views)
+        self._views.append(view)
+        return view
+
+    def _save(self, client: bytes) -> None:
+        """Let the views keep a client that is about to change."""
+        for view in self._views:
+            view.saved.setdefault(client, self._last[client])
 
     def items(self) -> Iterable[tuple[bytes, LastChange]]:
         """Return all names with their last changes, in an order that `restore` keeps."""
-        return ((client, self._last[client]) for client in self._queue)
+        return ((client, self._last[client]) for client in chain.from_iterable(self._queue.blocks()))
 
     def restore(self, clients: Sequence[bytes], last_changes: Iterable[LastChange]) -> None:
         """Add clients from a snapshot. Raises ValueError if one is there already."""
-        self._last.update(zip(clients, last_changes, strict=True))
-        self._queue.extend(clients)
-        if len(self._queue) != len(self._last):
+        self._last.set_all(clients, last_changes)
+        for client in clients:
+            self._queue.append(client)
+        if self._queue.length != len(self._last):
             raise ValueError("a client is there twice")

@@ -27,6 +27,7 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
+from tests.stage6_speed.counting import peak_bytes
 
 HOUR_US = 3600 * SECOND_US
 
@@ -148,3 +149,25 @@ def test_a_transaction_whose_upload_was_lost_can_be_sent_again() -> None:
     assert run(store, once(b"anna", 1, whole)) == [STAGING_LOST]
     assert run(store, part(7, b"onetwo"), once(b"anna", 1, whole)) == [0, 2]
     assert content_of_file(store, b"b") == b"two"
+
+
+def test_a_snapshot_does_not_copy_the_clients() -> None:
+    store = new_store()
+    for number in range(10_000):
+        store.clients.record(b"%d" % number, 1, 0, 0)
+    assert peak_bytes(lambda: store.snapshot().close()) < 60_000
+
+
+def test_a_snapshot_has_the_clients_as_they_were_when_it_began() -> None:
+    store = new_store()
+    clients = store.clients
+    for number in range(3000):
+        clients.record(b"%d" % number, 1, number, 0)
+    expected, snapshot = [*store.snapshot()], store.snapshot()
+    for number in (2, 3):
+        clients.record(b"1500", number, 0, 1)
+        assert clients.record_all([b"2500", b"new %d" % number], [number, 1], range(2), 1)
+    for number in range(2000):
+        clients.record(b"later %d" % number, 1, 0, HOUR_US)
+    assert len(clients) == 2004
+    assert [*snapshot] == expected
