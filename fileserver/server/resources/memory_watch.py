@@ -42,6 +42,8 @@ FILE_BYTES: Final = 500
 """The approximate overhead of a file."""
 ROW_BYTES: Final = 130
 """The approximate overhead of a kept version or a tombstone."""
+CLIENT_BYTES: Final = 250
+"""What it takes to remember a client that numbers its changes. The memory of forgotten ones is used again."""
 BLOB_BYTES: Final = 700
 """The approximate overhead of a blob, whether or not its bytes are in memory."""
 REUSABLE_FRACTION: Final = 15 / 16
@@ -165,9 +167,10 @@ def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
 
 
 def resident_bytes(store: Store, *, has_disk: bool) -> int:
-    """Estimate the memory that files, kept versions and multipart uploads take, apart from blobs on disk."""
+    """Estimate the memory that files, kept versions, multipart uploads and clients take, apart from blobs on disk."""
     multipart = store.multipart
     overhead_bytes = (store.files + multipart.entries) * FILE_BYTES + store.kept.rows * ROW_BYTES
+    overhead_bytes += store.clients.estimate_remembered(store.clock_us) * CLIENT_BYTES
     if not has_disk:
         return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
     overhead_bytes += store.sealer.table.count * BLOB_BYTES

@@ -219,6 +219,15 @@ def test_the_measurement_overrules_the_estimate() -> None:
     assert watch.refusal is None
 
 
+def test_clients_count_until_they_are_forgotten() -> None:
+    store = Store()
+    for number in range(3000):
+        store.clients.record(b"%d" % number, 1, 0, 0)
+    assert resident_bytes(store, has_disk=True) == 3000 * memory_watch.CLIENT_BYTES
+    store.advance(3600 * 1_000_000)
+    assert resident_bytes(store, has_disk=True) == 0, "only new clients remove them, and those would be refused"
+
+
 def test_what_was_last_appended_to_large_files_counts() -> None:
     store = Store()
     store.upgrade(2)
