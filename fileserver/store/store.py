@@ -401,7 +401,8 @@ class Store(State):
         if self.meter.total_bytes:
             text += f" {self.meter.total_bytes} {self.meter.confirmed_bytes}"
         if self.quotas:
-            text += f" {self.table.quotas.limits_text()}"
+            quotas = self.table.quotas
+            text += f" {quotas.digest:x}" if self.cluster_version >= VERSION_4 else f" {quotas.limits_text()}"
         return text
 
     def _totals(self) -> str:

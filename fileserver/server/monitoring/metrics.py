@@ -31,7 +31,7 @@ from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
 from fileserver.model.problems import SEVERITIES, problems_of
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.frontends.client_loop import ClientLoop
-from fileserver.server.monitoring.usage_metrics import usage_metrics
+from fileserver.server.monitoring.usage_metrics import FullestQuotas, usage_metrics
 from fileserver.server.service.answer_times import AnswerTimes
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
@@ -101,6 +101,7 @@ class Metrics(Collector):
     _first_term: int
     """The term at the start, from which elections are counted."""
     _process: ProcessCollector = attrs.field(factory=lambda: ProcessCollector(registry=None), init=False)
+    _fullest: FullestQuotas = attrs.field(factory=FullestQuotas, init=False)
 
     def text(self) -> str:
         """Return everything in Prometheus's text format."""
@@ -122,7 +123,7 @@ class Metrics(Collector):
         yield self._directory_metric()
         self._clients.service.activity.collect_all()
         counts = self._clients.service.access.counts
-        yield from usage_metrics(self._backend.store, counts, with_names=self._config.metric_names)
+        yield from usage_metrics(self._backend.store, counts, self._fullest, with_names=self._config.metric_names)
         yield from self._content_metrics(status["content"])
         yield from self._process.collect()
 

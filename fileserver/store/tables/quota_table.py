@@ -4,11 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from hashlib import blake2b
 
 import attrs
+from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
 from fileserver.model.quotas import Growth, Quota
+
+
+def _fingerprint(quota: Quota) -> int:
+    return int.from_bytes(
+        blake2b(b"%d %d %b" % (quota.bytes_max, quota.files_max, quota.prefix), digest_size=16).digest(), "little"
+    )
 
 
 @attrs.define(eq=False)
@@ -17,6 +25,10 @@ class QuotaTable:
 
     by_prefix: dict[Name, Quota] = attrs.field(factory=dict, init=False)
     """For reading only."""
+    prefixes: SortedList = attrs.field(factory=SortedList, init=False)
+    """For reading only."""
+    digest: int = attrs.field(default=0, init=False)
+    """Covers the prefixes and their limits."""
     counts_unused: bool = attrs.field(default=False, init=False)
     """Whether content also counts with its :func:`~fileserver.model.contents.unused_bytes`."""
     _lengths: Counter[int] = attrs.field(factory=Counter, init=False)
@@ -26,16 +38,20 @@ class QuotaTable:
         """Add a quota, or replace the one with its prefix."""
         self.discard(quota.prefix)
         self.by_prefix[quota.prefix] = quota
+        self.prefixes.add(quota.prefix)
+        self.digest += _fingerprint(quota)
         self._lengths[len(quota.prefix)] += 1
 
     def discard(self, prefix: Name) -> None:
         """Remove the quota with this prefix, if there is one."""
         self._limits_text = None
-        if self.by_prefix.pop(prefix, None) is not None:
+        if (quota := self.by_prefix.pop(prefix, None)) is not None:
+            self.prefixes.remove(prefix)
+            self.digest -= _fingerprint(quota)
             self._lengths -= Counter([len(prefix)])
 
     def limits_text(self) -> str:
-        """Return the limits as they enter the state hash. The text is cached, since anybody can ask for a status."""
+        """Return the limits as they enter the state hash before cluster version 4. Every status needs them."""
         if self._limits_text is None:
             self._limits_text = str(sorted((it.prefix, it.bytes_max, it.files_max) for it in self.by_prefix.values()))
         return self._limits_text

@@ -1,8 +1,8 @@
-"""Anybody can ask for the metrics of rules, so they have to stay cheap."""
+"""Anybody can ask for the metrics of rules and quotas, so they have to stay cheap."""
 
 from __future__ import annotations
 
-from fileserver.server.monitoring.usage_metrics import usage_metrics
+from fileserver.server.monitoring.usage_metrics import FullestQuotas, usage_metrics
 from fileserver.server.service.user_counts import UserCounts
 from tests.stage1_fileserver.store.store_commands import new_store, run, write
 from tests.stage1_fileserver.store.test_edit_costs import lines_of
@@ -14,9 +14,26 @@ def test_nested_rules_do_not_each_go_through_the_kept_versions() -> None:
         store = new_store()
         run(store, *[keep(b"a" * length) for length in range(1, 30)], *[write(b"a" * 30, b"x")] * (versions + 1))
         metrics = []
-        lines = lines_of(lambda: metrics.extend(usage_metrics(store, UserCounts(), with_names=False)))
+        lines = lines_of(lambda: metrics.extend(usage_metrics(store, UserCounts(), FullestQuotas(), with_names=False)))
         (kept,) = (each for each in metrics if each.name == "quintet_rule_kept_versions")
         assert [sample.value for sample in kept.samples] == [versions] * 29
         return lines
 
     assert lines_with(3000) < 1.2 * lines_with(300)
+
+
+def test_many_quotas_are_ranked_over_several_scrapes() -> None:
+    store, fullest = new_store(), FullestQuotas(ranked_max=200)
+
+    def used_files() -> dict[str, float]:
+        metrics = usage_metrics(store, UserCounts(), fullest, with_names=False)
+        (used,) = (each for each in metrics if each.name == "quintet_quota_used_files")
+        return {sample.labels["quota"]: sample.value for sample in used.samples if sample.value}
+
+    for number in reversed(range(500)):
+        store.set_quota(b"%03d/" % number, 0, 10)
+    run(store, write(b"150/a", b""), write(b"499/a", b""))
+    first, both = {"#151": 1}, {"#151": 1, "#500": 1}
+    assert [used_files() for _ in range(4)] == [first, first, both, both]
+    store.set_quota(b"150/", 0, 0)
+    assert used_files() == {"#499": 1}
