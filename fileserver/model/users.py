@@ -17,6 +17,7 @@ them only on request, and `BACKUP` isn't enough for that.
 from __future__ import annotations
 
 import hmac
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from hashlib import blake2b, sha256
 from typing import Final, NamedTuple, TypeAlias
@@ -81,7 +82,7 @@ ANONYMOUS: Final = Author(b"")
 """Equivalent to no author."""
 
 
-def _without_repetitions(prefixes: Iterable[Name]) -> tuple[Name, ...]:
+def without_repetitions(prefixes: Iterable[Name]) -> tuple[Name, ...]:
     """Leave out prefixes that begin with another one."""
     kept: list[Name] = []
     for prefix in sorted(prefixes):
@@ -90,8 +91,14 @@ def _without_repetitions(prefixes: Iterable[Name]) -> tuple[Name, ...]:
     return tuple(kept)
 
 
+def is_within(name: Name, prefixes: Sequence[Name]) -> bool:
+    """Return whether a name begins with one of some prefixes from `without_repetitions`. There may be thousands."""
+    at = bisect_right(prefixes, name)
+    return at > 0 and name.startswith(prefixes[at - 1])
+
+
 class Rights(NamedTuple):
-    """What a client may do: the prefixes for each level."""
+    """What a client may do: the prefixes for each level, from `without_repetitions`."""
 
     read: tuple[Name, ...]
     write: tuple[Name, ...]
@@ -103,7 +110,7 @@ class Rights(NamedTuple):
     def of(cls, permissions: Sequence[Permission]) -> Rights:
         """Return the rights that come with these permissions."""
         read, write, admin = (
-            _without_repetitions(prefix for level, prefix in permissions if level in LEVELS[least:])
+            without_repetitions(prefix for level, prefix in permissions if level in LEVELS[least:])
             for least in range(len(LEVELS))
         )
         has_keys = _EVERYTHING in admin or (BACKUP_KEYS, _EVERYTHING) in permissions
@@ -116,15 +123,14 @@ class Rights(NamedTuple):
 
     def readable(self, prefix: Name) -> tuple[Name, ...]:
         """Return the prefixes of the names that begin with ``prefix`` and may be read. No name has two of them."""
-        if prefix.startswith(self.read):
+        if is_within(prefix, self.read):
             return (prefix,)
-        return tuple(each for each in self.read if each.startswith(prefix))
+        start = bisect_left(self.read, prefix)
+        return self.read[start : bisect_right(self.read, prefix, start, key=lambda each: each[: len(prefix)])]
 
     def cover(self, permissions: Sequence[Permission]) -> bool:
         """Return whether these may be given to somebody, or taken away."""
-        return self.has_all or (
-            bool(permissions) and all(bool(self.admin) and prefix.startswith(self.admin) for _, prefix in permissions)
-        )
+        return self.has_all or (bool(permissions) and all(is_within(prefix, self.admin) for _, prefix in permissions))
 
 
 ALL_RIGHTS: Final = Rights.of(((ADMIN, _EVERYTHING),))

@@ -15,7 +15,7 @@ import attrs
 
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import NAME_BYTES_MAX, Name
-from fileserver.model.users import PUBLIC_LEVELS, Permission
+from fileserver.model.users import PUBLIC_LEVELS, Permission, is_within, without_repetitions
 from fileserver.model.values import frozen
 
 BUCKET_SETTINGS_BYTES_MAX: Final = PIECE_BYTES
@@ -46,6 +46,15 @@ class BucketSettings:
     """What everybody may do. The levels are `PUBLIC_LEVELS`, and the prefixes begin with that of the bucket."""
     encoded: bytes = attrs.field(init=False, eq=False, repr=False)
     """One line of JSON without its end; empty if nothing is set."""
+    _prefixes: Mapping[bytes, tuple[Name, ...]] = attrs.field(init=False, eq=False, repr=False)
+    """By level. A listing asks about each of its files."""
+
+    @_prefixes.default
+    def _index(self) -> Mapping[bytes, tuple[Name, ...]]:
+        return {
+            level: without_repetitions(prefix for own_level, prefix in self.public if own_level == level)
+            for level in PUBLIC_LEVELS
+        }
 
     @encoded.default
     def _encode(self) -> bytes:
@@ -63,7 +72,7 @@ class BucketSettings:
 
     def allows(self, level: bytes, name: Name) -> bool:
         """Return whether everybody has a permission for a file, or for all files with a prefix."""
-        return any(name.startswith(prefix) for own_level, prefix in self.public if own_level == level)
+        return is_within(name, self._prefixes[level])
 
     def belong_to(self, bucket: Name) -> bool:
         """Return whether a prefix is that of a bucket, and the settings open nothing outside it."""

@@ -33,7 +33,7 @@ from fileserver.model.queries import (
     StreamQuery,
 )
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import LIST, Rights
+from fileserver.model.users import LIST, Rights, is_within
 from fileserver.model.versions import VERSION_4
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
@@ -190,7 +190,7 @@ class Streams:
         cost = ITEM_COST * (_DETAILS_COST if query.with_details else 1)
         items = PAGE_ITEMS // _DETAILS_COST if query.with_details else PAGE_ITEMS
         readable, public_view = self._access.rights(caller).read, self._store.buckets.public_view
-        is_public = not all(each.startswith(readable) for each in prefixes)
+        is_public = not all(is_within(each, readable) for each in prefixes)
         with closing(self._store.table.view_by_path(prefixes, start)) as view:
             read = partial(view.next_entries, prefix=query.prefix) if query.with_folders else view.next_slice
             while left and (files := read(min(items, left))):
@@ -255,7 +255,7 @@ class Streams:
             while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:
                 # The client decides how long a dump takes, so it may have lost its permission since the last page.
                 allowed = _dumped_prefixes(self._access.rights(caller), query)
-                if allowed != prefixes and not all(each.startswith(allowed) for each in prefixes):
+                if allowed != prefixes and not all(is_within(each, allowed) for each in prefixes):
                     yield self._access.deny(caller, "dump", query.prefix)
                     return
                 if not files:  # An empty page lets the turn end among many newer files.

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from fileserver.model.commands import (
+    AddKey,
     BeginImport,
     Checkpoint,
     EndImport,
@@ -11,14 +14,15 @@ from fileserver.model.commands import (
     RemoveUser,
     ReplaceSecret,
     ReportDigest,
+    SetKey,
     SetQuota,
     SetUser,
 )
 from fileserver.model.contents import size_of
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
-from fileserver.model.files import File, Origin, deadline_after, unfold_origin
+from fileserver.model.files import File, Name, Origin, deadline_after, unfold_origin
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import has_new_settings
+from fileserver.model.users import ANYONE, has_new_settings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import parameters, require_version
@@ -30,12 +34,24 @@ from fileserver.store.tables.history.history import TRIMMED_AT_ONCE
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
 from fileserver.store.tables.kept.dump_view import DumpView
 
+_STEPS_PER_USER: Final = 300
+_STEPS_PER_PERMISSION: Final = 20
+
+
+def _state_for_user(name: Name, changes: Changes) -> State:
+    """Charge for changing a user, which goes through the permissions that the user has."""
+    state = changes.state_as(Role.ANYONE)
+    users = filter(None, map(state.users.by_name.get, (name, ANYONE)))
+    state.meter.charge(_STEPS_PER_USER + _STEPS_PER_PERMISSION * sum(len(each.permissions) for each in users))
+    return state
+
 
 def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
     """Add, change or remove a user. The table checks the permissions."""
-    state = changes.state_as(Role.ANYONE)
+    state = _state_for_user(command.name, changes)
     if isinstance(command, SetUser):
         text = parameters(command.content)
+        state.meter.charge(_STEPS_PER_PERMISSION * text.count(b"\n"))
         if state.cluster_version < VERSION_4 and has_new_settings(text):
             raise Refused(Invalid(Reason.BAD_USER))
         state.users.set(changes.rights, command.name, text, exists=command.exists)
@@ -44,9 +60,15 @@ def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
     state.on_rules_changed()  # The permissions decide which rules a user sees.
 
 
+def set_key(command: SetKey | AddKey, changes: Changes) -> None:
+    """Set or remove a user's key."""
+    users, key = _state_for_user(command.name, changes).users, parameters(command.content)
+    users.set_key(changes.rights, command.name, key, replaces=isinstance(command, SetKey))
+
+
 def replace_secret(command: ReplaceSecret, changes: Changes) -> None:
     """Set a token or key, and keep the old one for a while."""
-    state = changes.state_as(Role.ANYONE)
+    state = _state_for_user(command.name, changes)
     deadline_us = deadline_after(max(command.keep_seconds, 0), state.clock_us)
     secret = parameters(command.content)
     state.users.replace_secret(changes.rights, command.name, secret, deadline_us, is_key=command.is_key)

@@ -104,8 +104,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.SetUser() | commands.RemoveUser():
             admin_handlers.change_user(command, changes)
         case commands.SetKey() | commands.AddKey():
-            users, key = changes.state_as(Role.ANYONE).users, parameters(command.content)
-            users.set_key(changes.rights, command.name, key, replaces=isinstance(command, commands.SetKey))
+            admin_handlers.set_key(command, changes)
         case commands.RevokeInvitations():
             state = changes.state_as(Role.OPERATOR)
             state.admissions = state.admissions._replace(revocations=state.admissions.revocations + 1)

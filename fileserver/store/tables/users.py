@@ -16,7 +16,7 @@ Invariants
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import attrs
@@ -51,6 +51,10 @@ _is_hashed_token: Final = re.compile(rb"[!-~]{1,64} [0-9a-f]{64}").fullmatch
 _NOBODY: Final = User(b"", 0, b" " + b"0" * 64, ())
 
 
+def _is_admin(user: User) -> bool:
+    return user.name != ANYONE and (ADMIN, _EVERYTHING) in user.permissions
+
+
 @attrs.define(eq=False, repr=False)
 class UserTable:
     """The users of one store, by name. The attributes are for reading only."""
@@ -62,7 +66,9 @@ class UserTable:
     next_deadline_us: int | None = None
     """No old secret ends earlier. This may be the deadline of one that has been removed."""
     _rights: dict[Name, Rights] = attrs.field(factory=dict, init=False)
-    """Rights cache, cleared when users change."""
+    """A cache."""
+    _admins: dict[Name, None] = attrs.field(factory=dict)
+    """The users other than `ANYONE` who may do everything."""
 
     def __bool__(self) -> bool:
         """Return whether there are users, or have ever been."""
@@ -157,25 +163,27 @@ class UserTable:
 
     def expire(self, clock_us: int) -> None:
         """End the old secrets that are due."""
-        for user in [each for each in self.by_name.values() if each.old_secrets]:
+        deadlines = [(each.deadline_us, name) for name, user in self.by_name.items() for each in user.old_secrets]
+        for name in {name for deadline_us, name in deadlines if deadline_us <= clock_us}:
+            user = self.by_name[name]
             self._put(attrs.evolve(user, old_secrets=tuple(it for it in user.old_secrets if it.deadline_us > clock_us)))
-        self.next_deadline_us = None
-        for user in self.by_name.values():
-            self._note_deadlines(user.old_secrets)
+        self.next_deadline_us = min(
+            (deadline_us for deadline_us, _ in deadlines if deadline_us > clock_us), default=None
+        )
 
     def remove(self, rights: Rights, name: Name) -> None:
         """Remove a user; with an empty name, all of them."""
         if not name:
             if not rights.has_all:
                 raise Refused(DENIED)
-            self.by_name, self.digest = {}, 0
+            self.by_name, self._admins, self.digest = {}, {}, 0
             self._rights.clear()
             return
         self._to_change(rights, name)
         if not self._has_admin_with(name, None):
             raise Refused(Invalid(Reason.NO_ADMIN))
         self.digest -= self.by_name.pop(name).fingerprint
-        self._rights.clear()
+        self._forget(name)
 
     def replace_all(self, backup: ClusterSettings, clock_us: int) -> None:
         """Replace all users by those of a backup. Nobody stays signed in."""
@@ -193,7 +201,7 @@ class UserTable:
         if not new._has_admin_with(b"", None):
             raise Refused(Invalid(Reason.NO_ADMIN))
         self.by_name, self.last_credential, self.digest = new.by_name, new.last_credential, new.digest
-        self.next_deadline_us = new.next_deadline_us
+        self.next_deadline_us, self._admins = new.next_deadline_us, new._admins
         self._rights.clear()
 
     def _restore_old_secrets(self, name: Name, saved: Sequence[OldSecret], clock_us: int) -> None:
@@ -215,28 +223,32 @@ class UserTable:
 
     def _has_admin_with(self, name: Name, user: User | None) -> bool:
         """Return whether somebody may do everything after this user has been replaced."""
-        others = (each for each in self.by_name.values() if each.name != name)
-        admins = (
-            each.name for each in (*others, *([user] if user else [])) if (ADMIN, _EVERYTHING) in each.permissions
-        )
-        return any(each != ANYONE for each in admins)
+        return any(each != name for each in self._admins) or (user is not None and _is_admin(user))
 
     def _put(self, user: User) -> None:
         old = self.by_name.get(user.name)
         self.digest += user.fingerprint - (0 if old is None else old.fingerprint)
         self.by_name[user.name] = user
-        self._rights.clear()
-        self._note_deadlines(user.old_secrets)
-
-    def _note_deadlines(self, old_secrets: Iterable[OldSecret]) -> None:
-        for each in old_secrets:
+        self._forget(user.name)
+        if _is_admin(user):
+            self._admins[user.name] = None
+        for each in user.old_secrets:
             self.next_deadline_us = min(each.deadline_us, self.next_deadline_us or each.deadline_us)
+
+    def _forget(self, name: Name) -> None:
+        """Drop what was derived from a user's permissions."""
+        self._admins.pop(name, None)
+        self._rights.pop(name, None)
+        if name == ANYONE:
+            self._rights.clear()
 
     # Snapshots
 
     def copy(self) -> UserTable:
         """Return a copy."""
-        return UserTable(self.by_name.copy(), self.last_credential, self.digest, self.next_deadline_us)
+        return UserTable(
+            self.by_name.copy(), self.last_credential, self.digest, self.next_deadline_us, self._admins.copy()
+        )
 
     def load(
         self,
