@@ -7,6 +7,7 @@ never writes or deletes a file instead.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
@@ -33,6 +34,7 @@ from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.problems import Problem
+from fileserver.host.programs import as_typed
 from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Version
@@ -41,6 +43,10 @@ from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import encode_version
 
 LISTED_MAX: Final = 1000
+_PATTERNS_MAX: Final = 32
+_PATTERN_BYTES_MAX: Final = 256
+_WILDCARDS_MAX: Final = 2
+"""Each further one can multiply the time of a match by the length of the path, while the gateway answers nobody."""
 
 
 async def list_versions(request: Request, upstream: Upstream) -> Response:
@@ -103,7 +109,7 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     refuse_body(request, "a revert takes no content; put prefix and at into the URL")
     upstream.author = author(request)
     past = Past(upstream, folder)
-    skips, exclude = skips_unknown(given), given.get("exclude", b"").decode(errors="replace")
+    skips, exclude = skips_unknown(given), _patterns(given)
     instant, before = (await past.find(given, partly=skips or bool(exclude))).instant, await past.latest()
     async with past.explaining():
         try:
@@ -114,6 +120,21 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
             raise Problem(HTTPStatus.BAD_REQUEST, f"exclude: {error}") from None
     result = {"at": describe(instant), "before": describe(before), "changed": count}
     return json_response(result | describe_unknown(unknown), "no-store")
+
+
+def _patterns(given: Mapping[str, bytes]) -> str:
+    """Return the parameter ``exclude``. Raises Problem if matching it could take long."""
+    text = given.get("exclude", b"")
+    lines = re.split(rb"\r?\n|\r(?!\])", text.rstrip(b"\r\n"))  # A carriage return before ] is part of a pattern.
+    if len(lines) > _PATTERNS_MAX or any(
+        len(each) > _PATTERN_BYTES_MAX or len(re.findall(rb"\*+", each)) > _WILDCARDS_MAX for each in lines
+    ):
+        why = (
+            f"exclude is limited to {_PATTERNS_MAX} lines, each with {_PATTERN_BYTES_MAX} bytes and "
+            f"{_WILDCARDS_MAX} of * and **; for more, use bin/fs revert -r"
+        )
+        raise Problem(HTTPStatus.BAD_REQUEST, as_typed(why))
+    return text.decode(errors="replace")
 
 
 async def purge_file(request: Request, upstream: Upstream) -> Response:

@@ -171,6 +171,13 @@ def test_a_slip_changes_nothing(web: Web, folder: str) -> None:
     assert [web("GET", url).json for url in (f"/versions/{folder}a", f"/rules?prefix={folder}")] == before
 
 
+@pytest.mark.parametrize("exclude", ["*a*a*b", "*a*[%0D]*b", "a" * 257, "a%0A" * 33], ids=range(4))
+def test_patterns_that_could_take_long_are_refused(web: Web, exclude: str) -> None:
+    answer = web("POST", f"/revert?prefix=slow/&at=1&exclude={exclude}")
+    assert answer.status == 400
+    assert "exclude is limited to" in answer.json["detail"]
+
+
 @pytest.mark.parametrize("option", ["skip_unknown", "exclude"])
 def test_unknown_files_are_named_and_can_be_left_alone(web: Web, option: str) -> None:
     web("PUT", f"/rules?prefix={option}/&versions=1")
