@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
-from os.path import abspath, basename, exists, expanduser, expandvars, isdir, realpath, split
-from typing import NamedTuple
+from functools import partial
+from os.path import abspath, basename, dirname, exists, expanduser, expandvars, isdir, realpath, relpath, split
 
 import attrs
 
@@ -16,7 +16,7 @@ from fileserver.client.errors import BadRequestError, NoSuchFileError, UnknownPa
 from fileserver.client.sync.local import Directory
 from fileserver.client.sync.parallel import gathered
 from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of, parent_of
-from fileserver.client.sync.pattern_mistakes import MistakenPatternError, corrected, notes_on_sources
+from fileserver.client.sync.pattern_mistakes import MistakenPatternError, check_sources, corrected, with_subdirectories
 from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report
 from fileserver.client.sync.transfer import Rules, Transfer
@@ -27,11 +27,14 @@ class UsageError(ValueError):
     """The arguments don't fit together. Nothing was changed."""
 
 
-class _Ends(NamedTuple):
+@attrs.frozen
+class _Ends:
     """What is copied to or from one local directory; see `Transfer`."""
 
     directory: bytes
     roots: dict[bytes, bytes]
+    parents: set[bytes] = attrs.Factory(set)
+    """The directories in which the user has named the sources. A link can lead from there to `directory`."""
 
 
 async def transfers_to_put(
@@ -75,35 +78,54 @@ async def transfers_to_get(
 async def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rules: Rules) -> list[Transfer]:
     if rules.deletes and not any(is_directory(root) for each in ends for root in each.roots):
         raise UsageError("--delete is for directories and folders, not for single files")
-    return [await _with_meant_patterns(Transfer(client, Directory(path), roots, report, rules)) for path, roots in ends]
+    transfers = [Transfer(client, Directory(each.directory), each.roots, report, rules) for each in ends]
+
+    async def list_paths() -> tuple[set[bytes], set[bytes]]:
+        listed = [(path, each.rules.exclusions) for each in transfers for path in await _paths_for_patterns(each)]
+        return {path for path, _ in listed}, {path for path, exclusions in listed if path not in exclusions}
+
+    sources = {each.for_patterns(root) for each in transfers for root in each.roots if root.endswith(b"/")}
+    try:
+        transfers = [await _with_meant_patterns(each, it.parents) for each, it in zip(transfers, ends, strict=True)]
+        await check_sources(rules.exclusions, sources, list_paths, report.warn)
+    except MistakenPatternError as error:
+        raise UsageError(str(error)) from None
+    return transfers
 
 
-async def _with_meant_patterns(transfer: Transfer) -> Transfer:
-    """Correct or refuse mistaken patterns before anything is changed."""
+async def _with_meant_patterns(transfer: Transfer, parents: Collection[bytes]) -> Transfer:
+    """Correct mistaken patterns before anything is changed. Raises MistakenPatternError."""
     folders = {parent_of(path) if root else path for root, path in transfer.roots.items()}
+    directories, warn = {transfer.directory.path, *parents}, transfer.report.warn
+    names = {last_of(root): last_of(path) for root, path in transfer.roots.items() if root}
 
     def is_top(path: bytes) -> bool:
         is_remote = not folders.isdisjoint((path, path_of(path)))
-        return is_remote or realpath(expanduser(expandvars(path))) == realpath(transfer.directory.path)
+        return is_remote or realpath(expanduser(expandvars(path))) in map(realpath, directories)
 
-    async def list_paths() -> set[bytes]:
-        paths = {*await transfer.remote_files()}
-        with closing(transfer.directory), suppress(OSError):  # The transfer itself reports an unusable directory.
-            transfer.directory.open()
-            tree = transfer.local_files()
-            paths.update(tree.files, tree.excluded)
-        return paths
+    def place_of(directory: bytes) -> bytes:
+        path = relpath(realpath(directory), realpath(transfer.directory.path)) + b"/"
+        return transfer.for_patterns(path) if is_plain(path) and transfer.root_of(path) in transfer.roots else b""
 
-    tops = (abspath(transfer.directory.path), *folders)
-    try:
-        exclusions = await corrected(transfer.rules.exclusions, tops, is_top, list_paths, transfer.report.warn)
-    except MistakenPatternError as error:
-        raise UsageError(str(error)) from None
-    for note in await notes_on_sources(
-        exclusions, {each for each in transfer.roots if each.endswith(b"/")}, list_paths
-    ):
-        transfer.report.warn(note)
+    exclusions = await corrected(
+        with_subdirectories(transfer.rules.exclusions, place_of, warn),
+        (*map(abspath, directories), *folders),
+        is_top,
+        partial(_paths_for_patterns, transfer),
+        warn,
+        [(real, names[real]) for real in names.keys() - names.values()],
+    )
     return attrs.evolve(transfer, rules=attrs.evolve(transfer.rules, exclusions=exclusions))
+
+
+async def _paths_for_patterns(transfer: Transfer) -> set[bytes]:
+    """List both sides."""
+    paths = {*await transfer.remote_files()}
+    with closing(transfer.directory), suppress(OSError):  # The transfer itself reports an unusable directory.
+        transfer.directory.open()
+        tree = transfer.local_files()
+        paths.update(tree.files, tree.excluded)
+    return {*map(transfer.for_patterns, paths)}
 
 
 async def _put_one(client: Remote, local: bytes, real: bytes, path: bytes | None) -> _Ends:
@@ -136,6 +158,7 @@ async def _put_several(client: Remote, sources: Mapping[bytes, bytes], path: byt
             latest[directory] = _Ends(directory, {})
             result.append(latest[directory])
         latest[directory].roots[name + slash if name else b""] = folder + names[local] + slash
+        latest[directory].parents.add(dirname(abspath(local)))
     return result
 
 

@@ -50,12 +50,24 @@ class _Rule(NamedTuple):
     is_for_directories: bool
 
 
+class IgnoreFile(NamedTuple):
+    """A file such as ``.gitignore``, whose patterns were written for the directory that it is in."""
+
+    directory: bytes
+    text: str
+
+
 class Exclusions:
     """Tells which paths are left alone. The last matching pattern counts, and an excluded directory takes all in it."""
 
-    def __init__(self, patterns: Iterable[str] = ()) -> None:
+    def __init__(self, patterns: Iterable[str | IgnoreFile] = ()) -> None:
         """Take patterns, or lines of a file with their line ends. Raise ValueError if a pattern is malformed."""
-        self.patterns: Final = [pattern for text in patterns for pattern in _patterns_in(os.fsdecode(text))]
+        self.origins: Final[list[tuple[str, bytes | None]]] = []
+        """Each pattern, with the directory of its `IgnoreFile` if it has one."""
+        for each in patterns:
+            directory, text = each if isinstance(each, IgnoreFile) else (None, os.fsdecode(each))
+            self.origins.extend((pattern, directory) for pattern in _patterns_in(text))
+        self.patterns: Final = [pattern for pattern, _ in self.origins]
         self._rules: Final = [_rule(pattern) for pattern in self.patterns][::-1]
         self._directories: Final = {b"": False}
 

@@ -28,6 +28,7 @@ async def corrected(
     is_top: Callable[[bytes], bool],
     list_paths: Callable[[], Awaitable[Collection[bytes]]],
     warn: Callable[[str], None],
+    links: Collection[tuple[bytes, bytes]] = (),
 ) -> Exclusions:
     """Return exclusions that also understand whole paths. Raises MistakenPatternError.
 
@@ -37,6 +38,7 @@ async def corrected(
         is_top: tells whether a path is a spelling of one of them.
         list_paths: returns the relative paths of both sides. It is only called for unusual patterns.
         warn: is told about each correction.
+        links: the real name of each source that is a link, and the name under which patterns see it.
     """
     patterns: list[str] = []
     paths: Collection[bytes] | None = None
@@ -45,6 +47,7 @@ async def corrected(
         text = pattern.removeprefix("!")
         negation = pattern.removesuffix(text)
         top, relative = _split_top(text, is_top)
+        relative = _through_link(relative, links) if top else relative
         guesses = [] if negation else [*_other_readings(relative), *_from_above(relative, tops)]
         twins = sorted({normalize("NFC", relative), normalize("NFD", relative)} - {relative})
         if not (top or guesses or twins):
@@ -72,24 +75,59 @@ async def corrected(
     return Exclusions(patterns)
 
 
-async def notes_on_sources(
-    exclusions: Exclusions, sources: Collection[bytes], list_paths: Callable[[], Awaitable[Collection[bytes]]]
-) -> list[str]:
-    """Name the patterns that lack the name of one of several sources.
+def with_subdirectories(
+    exclusions: Exclusions, place_of: Callable[[bytes], bytes], warn: Callable[[str], None]
+) -> Exclusions:
+    """Return exclusions that also apply an ignore file where Git would.
 
-    They aren't refused, because /build in a project's .gitignore rightly doesn't match docs/build.
+    ``place_of`` returns the relative path of a local directory; an empty one unless that is below the top.
     """
-    anchored = [each for each in exclusions.patterns if "/" in each.rstrip("/") and not each.startswith(("!", "**/"))]
+    places = {each: place_of(each) for each in {each for _, each in exclusions.origins} if each is not None}
+    patterns, used = [], set()
+    for pattern, directory in exclusions.origins:
+        patterns.append(pattern)
+        text = pattern.removeprefix("!")
+        if directory is not None and places[directory] and _is_anchored(text):
+            used.add(place := places[directory].decode(errors="surrogateescape"))
+            patterns.append(pattern.removesuffix(text) + "/" + _literal(place) + text.removeprefix("/"))
+    for place in sorted(used):
+        warn(f"the patterns of the file in {place} are also read as beginning in that directory")
+    return Exclusions(patterns)
+
+
+async def check_sources(
+    exclusions: Exclusions,
+    sources: Collection[bytes],
+    list_paths: Callable[[], Awaitable[tuple[Collection[bytes], Collection[bytes]]]],
+    warn: Callable[[str], None],
+) -> None:
+    """Raise MistakenPatternError if a pattern lacks the name of one of several sources.
+
+    Those of an ignore file only get a warning, because /build in a project's .gitignore rightly misses docs/build.
+    ``list_paths`` returns all relative paths, and those that aren't excluded.
+    """
+    anchored = [each for each in exclusions.origins if _is_anchored(each[0]) and not each[0].startswith("!")]
     if not (sources and anchored):
-        return []
-    paths = await list_paths()
-    parts = (path.partition(b"/") for path in paths if path not in exclusions)
+        return
+    paths, included = await list_paths()
+    parts = (path.partition(b"/") for path in included)
     inner = {rest for source, slash, rest in parts if source + slash in sources}
-    return [
-        f"the pattern {each} excludes nothing, since paths begin with the source's name: try /*/{each.lstrip('/')}"
-        for each in anchored
-        if _match_any([each], inner) and not _match_any([each], paths)
-    ]
+    for pattern, directory in anchored:
+        if _match_any([pattern], inner) and not _match_any([pattern], paths):
+            problem = f"the pattern {quote(pattern)} excludes nothing, since paths begin with the source's name"
+            meant = quote(f"/*/{pattern.lstrip('/')}")
+            if directory is None:
+                raise MistakenPatternError(f"{problem}: write {meant}, or leave it out")
+            warn(f"{problem}: try {meant}")
+
+
+def _is_anchored(pattern: str) -> bool:
+    return "/" in pattern.rstrip("/ ") and not pattern.startswith("**/")
+
+
+def _literal(path: str) -> str:
+    """Return a pattern for a path. A line break would end it, so a wildcard stands for that."""
+    return re.sub(r"[\r\n]", "?", re.sub(r"([][*?\\])", r"\\\1", path))
 
 
 def _split_top(pattern: str, is_top: Callable[[bytes], bool]) -> tuple[str, str]:
@@ -98,6 +136,13 @@ def _split_top(pattern: str, is_top: Callable[[bytes], bool]) -> tuple[str, str]
         if is_top((top := pattern[: slash.start()] + "/").encode(errors="surrogateescape")):
             return top, "/" + pattern[slash.end() :]
     return "", pattern
+
+
+def _through_link(pattern: str, links: Collection[tuple[bytes, bytes]]) -> str:
+    """Replace the real name of a source at the start of a pattern."""
+    first, slash, rest = pattern[1:].partition("/")
+    name = dict(links).get(first.encode(errors="surrogateescape"))
+    return pattern if name is None else f"/{_literal(name.decode(errors='surrogateescape'))}{slash}{rest}"
 
 
 def _from_above(pattern: str, tops: Collection[bytes]) -> Iterator[list[str]]:

@@ -66,10 +66,10 @@ class Transfer:
 
     def is_excluded(self, path: bytes) -> bool:
         """Return whether a path is left alone."""
-        return self._for_patterns(path) in self.rules.exclusions
+        return self.for_patterns(path) in self.rules.exclusions
 
-    def _for_patterns(self, path: bytes) -> bytes:
-        """Patterns see a root under its name in the cluster."""
+    def for_patterns(self, path: bytes) -> bytes:
+        """Return a path as patterns see it: with its root's name in the cluster, which differs for a link."""
         if (root := self.root_of(path)) and root in self.roots:
             path = last_of(self.roots[root]) + path[len(root.removesuffix(b"/")) :]
         return path
@@ -93,7 +93,7 @@ class Transfer:
         """Report and return what `remote_files` has left out of the past. Raises UnknownPastError."""
 
         def is_excluded(root: bytes, name: Name) -> bool:
-            return self.rules.exclusions.covers(self._for_patterns(root + path_of(name)[len(self.roots[root]) :]))
+            return self.rules.exclusions.covers(self.for_patterns(root + path_of(name)[len(self.roots[root]) :]))
 
         unknown, session, skips = Unknown(), self.client.session, self.rules.skips_unknown
         for root in filter(is_directory, self.roots):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.stage1_fileserver.cli.syncing import changes, client, fs, paths, running  # noqa: F401 - fixtures
+from tests.stage1_fileserver.cli.syncing import changes, client, fs, paths, running, write  # noqa: F401 - fixtures
 from tests.support.programs import program
 from tests.support.trees import contents, make_files
 
@@ -60,9 +60,45 @@ def test_accents_match_in_a_locale_without_them(fs, running, client, monkeypatch
     assert sorted(paths(client)) == ["t/x", "t/\u00fc/"]
 
 
-def test_a_pattern_without_the_name_of_its_source_gets_a_warning(fs, client):
-    make_files(Path(), {"a/key": b"", "b/x": b""})
-    assert b"try /*/key" in fs("put", "a", "b", "t/", "--exclude", "/key").stderr
+@pytest.mark.parametrize("option", ["--exclude=/key", "--exclude-from=patterns"])
+def test_a_pattern_without_the_name_of_its_source_is_refused(fs, client, option):
+    make_files(Path(), {"a/key": b"", "b/x": b"", "patterns": b"/key"})
+    write(client, {"t/a/y": b"", "t/b/y": b""})
+    for command in ("put", "b", "a", "t/"), ("get", "t/a/", "t/b/", ".", "--delete"):
+        done = fs(*command, option)
+        assert (done.returncode, b"write '/*/key'" in done.stderr) == (2, True)
+    assert (paths(client), Path("a/key").exists()) == (["t/a/y", "t/b/y"], True)
+
+
+def test_a_pattern_may_be_meant_for_another_of_several_sources(fs, client):
+    make_files(Path(), {"a/key": b"", "elsewhere/key": b""})
+    assert fs("put", "a", "elsewhere/key", "t/", "--exclude", "/key").returncode == 0
+    assert paths(client) == ["t/a/key"]
+
+
+def test_an_ignore_file_next_to_several_sources_only_gets_a_warning(fs, client):
+    make_files(Path(), {"a/key": b"", "b/x": b"", ".gitignore": b"/key"})
+    assert b"try '/*/key'" in fs("put", "a", "b", "t/", "--exclude-from", ".gitignore").stderr
+    assert paths(client) == ["t/a/key", "t/b/x"]
+
+
+@pytest.mark.parametrize("sources", [["in"], ["in/[a]", "in/b"]])
+def test_an_ignore_file_applies_to_its_own_directory(fs, client, sources):
+    files = {"[a]/.gitignore": b"/key*\n!/key.pub", "[a]/key": b"", "[a]/key.pub": b"", "b/key": b""}
+    make_files(Path("in"), files)
+    options = "--delete", "--exclude-from", "in/[a]/.gitignore"
+    assert fs("put", *sources, "t/", *options).returncode == 0
+    assert paths(client) == ["t/[a]/.gitignore", "t/[a]/key.pub", "t/b/key"]
+    assert fs("get", "t/", "in", *options).returncode == 0
+    assert contents(Path("in")) == files
+
+
+@pytest.mark.parametrize("pattern", ["{}/srv/current/key", "srv/c*/key", "{}/releases/5/key", "current/{{key,k}}"])
+def test_patterns_reach_a_source_that_is_a_link(fs, client, tmp_path, pattern):
+    make_files(Path(), {"releases/5/key": b"", "releases/5/x": b"", "srv/b/key": b""})
+    Path("srv/current").symlink_to("../releases/5")
+    done = fs("put", "srv/current", "srv/b", "t/", "--exclude", pattern.format(tmp_path))
+    assert (done.returncode, paths(client)) == ((2, []) if "," in pattern else (0, ["t/b/key", "t/current/x"]))
 
 
 def test_a_whole_path_among_several_sources(fs, client, tmp_path):

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
+from fnmatch import fnmatchcase
 from functools import wraps
 from os.path import expanduser
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from fileserver.cli.common import fail
 from fileserver.config.text_files import decode_text
+
+if TYPE_CHECKING:
+    from fileserver.client.sync.exclusions import IgnoreFile
 
 
 def with_patterns(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -38,11 +43,15 @@ def with_patterns(command: Callable[..., Any]) -> Callable[..., Any]:
     return combined
 
 
-def _lines_of(file: str) -> str:
+def _lines_of(file: str) -> str | IgnoreFile:
+    from fileserver.client.sync.exclusions import IgnoreFile  # noqa: PLC0415 - it takes time, and few need it
+
     try:
-        with click.open_file(expanduser(file), "rb") as opened:
-            return decode_text(opened.read()) + "\n"
+        with click.open_file(path := expanduser(file), "rb") as opened:
+            text = decode_text(opened.read()) + "\n"
     except OSError as error:
         fail(f"--exclude-from: {file}: {error.strerror}")
     except UnicodeDecodeError:
         fail(f"--exclude-from: {file} isn't text in UTF-8: save it in that encoding")
+    directory, name = os.path.split(os.fsencode(path))
+    return IgnoreFile(directory or b".", text) if fnmatchcase(name, b".*ignore") else text

@@ -30,7 +30,7 @@ from fileserver.client import (
 from fileserver.client.past import Located, is_folder_name, locate
 from fileserver.client.reverting import refuse_clash, revert_version
 from fileserver.client.session import expect, run
-from fileserver.client.sync.exclusions import Exclusions
+from fileserver.client.sync.exclusions import Exclusions, IgnoreFile
 from fileserver.client.sync.pattern_mistakes import MistakenPatternError
 from fileserver.client.sync.revert import TRANSACTION_FILES, Difference, compare, revert_files
 from fileserver.model.answers import Details
@@ -64,7 +64,7 @@ def revert(
     version: int | None,
     at: int | datetime | None,
     skips_unknown: bool,
-    patterns: Sequence[str],
+    patterns: Sequence[str | IgnoreFile],
     recursive: bool,
     dry_run: bool,
 ) -> None:

@@ -24,7 +24,7 @@ from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_
 from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError, OutcomeUnknownError
 from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
-from fileserver.client.sync.exclusions import Exclusions
+from fileserver.client.sync.exclusions import Exclusions, IgnoreFile
 from fileserver.client.sync.follow import follow
 from fileserver.client.sync.get import Get
 from fileserver.client.sync.put import Put
@@ -39,7 +39,7 @@ _EXIT_PARTLY_DONE: Final = EXIT_STATUS[OutcomeUnknownError]
 class Options:
     """The options of both commands."""
 
-    patterns: Sequence[str]
+    patterns: Sequence[str | IgnoreFile]
     is_forced: bool
     deletes: bool
     is_dry_run: bool
