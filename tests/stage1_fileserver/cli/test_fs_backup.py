@@ -99,3 +99,17 @@ def test_an_interrupted_backup_leaves_nothing_behind(fs: Run, tmp_path: Path, nu
             assert process.communicate(timeout=60) == (b"", b"")
             assert process.returncode == -signal.SIGINT
     assert [*tmp_path.iterdir()] == []
+
+
+@pytest.mark.parametrize("target", ["s3://bucket/x", "nas:/backups", "me@nas:backups", "sftp:nas:/backups"])
+def test_a_target_on_another_host_does_not_become_a_local_directory(
+    fs: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, target: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    fs("write", "far/x", "x")
+    for command in ("backup", "--into"), ("backup",), ("get", "far/"):
+        done = fs(*command, target)
+        assert (done.returncode, "on this machine" in one_line(done), os.listdir()) == (2, True, [])
+    os.mkdir(target.partition("/")[0])
+    for local in target, "2026-05-04T09:00:00":
+        assert fs("get", "far/", local).returncode == 0

@@ -26,6 +26,7 @@ from fileserver.backup.sources import DamagedContent
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail, warn
 from fileserver.cli.fs_commands.connection import administrator, bulk_client
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
+from fileserver.cli.fs_commands.files.targets import refuse_remote_target
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import (
@@ -138,6 +139,7 @@ def backup(
     has is hard-linked, and isn't transferred.
     """
     query = replace(EVERYTHING, with_keys=with_keys)
+    refuse_remote_target(str(into or file or ""))
     if into is not None:
         if file is not None or overwrite:
             raise click.UsageError("--into always makes a new directory, so it takes neither FILE nor --overwrite")

@@ -20,7 +20,7 @@ from fileserver.cli.common import EXIT_UNUSABLE, fail, handled_signals
 from fileserver.cli.fs_commands.connection import client_options
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
-from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
+from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target, refuse_remote_target
 from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError, OutcomeUnknownError
 from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
@@ -97,6 +97,8 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
     if target == "-":
         raise click.UsageError("for standard output, use the command read; for a local file named -, write ./-")
     _check_not_empty(target)
+    if target is not None:
+        refuse_remote_target(target)
     run = _Run(options, is_put=False)
     report, paths, local = run.report, [*map(os.fsencode, sources)], None if target is None else os.fsencode(target)
 

@@ -1,4 +1,4 @@
-"""Refuses targets in the cluster that were meant for the local disk or for another tool, such as ``./y``.
+"""Refuses targets that were meant for another place or tool: ``./y`` in the cluster, or ``host:/y`` on the local disk.
 
 Any path is valid in the cluster, so they would silently make folders such as ``./``, which ``get`` can't download.
 """
@@ -26,6 +26,8 @@ from fileserver.model.names import name_of
 
 _REMOTE: Final = r"[A-Za-z][A-Za-z0-9+.-]*://|[A-Za-z0-9_.@-]+:~?(?:/|$)|s3:"
 """How a URL begins, or a target of scp or rclone. Other colons are common in names, such as ``user:42``."""
+_REPOSITORY: Final = r"[\w.-]+@[\w.-]+:|(?:azure|b2|gs|rclone|rest|sftp):"
+"""How other targets of borg and restic begin. A colon alone proves nothing, since backups are named after the time."""
 _ROOT: Final = rf"{_REMOTE}|~(?:/|$)|/"
 _odd_folder: Final = re.compile(rf"{_ROOT}|(?:.*?/)??(?:\.\.?(?:/|$)|/)", re.DOTALL).match
 """Matches a target up to its first component that no directory can have, or that only a shell understands."""
@@ -36,13 +38,8 @@ def refuse_local_target(context: click.Context, sources: Sequence[str], target: 
 
     The target is accepted if the cluster already has the odd folder, since some programs begin all names with ``/``.
     """
-    if (odd := _odd_folder(target)) is None:
+    if not looks_misplaced(context, target):
         return
-    if odd[0].endswith(("/", ":")):
-        prefix = target[: target.find("/", odd.end() - 1) + 1] or odd[0]  # For s3:b/k, that is s3:b/.
-        with connected(context) as client:
-            if next(client.scan(name_of(os.fsencode(prefix))), None):
-                return
     is_upload = context.command.name == "put"
     advice = []
     if (plain := plain_path(target)) or is_upload:
@@ -52,7 +49,27 @@ def refuse_local_target(context: click.Context, sources: Sequence[str], target: 
         advice.append("give the whole new path")
     if sources and not is_upload and not re.match(_REMOTE, target):
         advice.append(f"to download, use {command_line(context, 'get', *sources, target)}")
-    fail(f"the target {target} {_why_odd(target)}: {'; '.join(advice)}")
+    fail(f"the target {target} {why_odd(target)}: {'; '.join(advice)}")
+
+
+def looks_misplaced(context: click.Context, target: str) -> bool:
+    """Return whether a target would make an odd folder that the cluster doesn't have."""
+    if (odd := _odd_folder(target)) is None:
+        return False
+    if not odd[0].endswith(("/", ":")):
+        return True
+    prefix = target[: target.find("/", odd.end() - 1) + 1] or odd[0]  # For s3:b/k, that is s3:b/.
+    with connected(context) as client:
+        return not next(client.scan(name_of(os.fsencode(prefix))), None)
+
+
+def refuse_remote_target(target: str) -> None:
+    """End the program if a local target looks like a URL or a path on another host, unless its directory exists."""
+    if re.match(f"{_REMOTE}|{_REPOSITORY}", target) and not os.path.lexists(top := target.partition("/")[0]):
+        fail(
+            f"{top} looks like another host or a storage service, but the target has to be on this machine: name a "
+            "local path and copy from there, or give the whole path if that name is meant"
+        )
 
 
 def warn_of_odd_name(client: Client, argument: str) -> None:
@@ -63,7 +80,7 @@ def warn_of_odd_name(client: Client, argument: str) -> None:
     """
     if _odd_folder(argument):
         advice = f"; did you mean {plain}?" if (plain := plain_path(argument)) else ""
-        warn(f"warning: the name {argument} was stored as typed, but it {_why_odd(argument)}{advice}")
+        warn(f"warning: the name {argument} was stored as typed, but it {why_odd(argument)}{advice}")
     elif is_terminal(sys.stderr) and (clash := _clash(client, encode_name(os.fsencode(argument)))):
         warn(f"warning: {shown(clash.decode(), sys.stderr)} is both a file and a folder, so get can't download both")
 
@@ -78,7 +95,8 @@ def _clash(client: Client, name: bytes) -> bytes | None:
     return None
 
 
-def _why_odd(target: str) -> str:
+def why_odd(target: str) -> str:
+    """Return what is wrong with a target in the cluster."""
     if remote := re.match(_REMOTE, target):
         return "is a URL" if remote[0].endswith("://") else "looks like a path on another host"
     return "looks like a local path, and the cluster has no current folder or root"
