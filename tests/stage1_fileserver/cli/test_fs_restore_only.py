@@ -136,6 +136,8 @@ def test_what_is_chosen_and_where_it_goes(only: Run, client: Client, words: str,
         ("--only docs --exact", 1, "no file named 'docs'"),
         ("--only docs/ --into old", 2, "--into old/"),
         ("--only docs/a --into old/", 2, "--into old/a"),
+        ("--only docs/ --into /tmp/restore/", 2, "looks like a local path"),
+        ("--only docs/a --exact --into ./a", 2, "looks like a local path"),
         ("--only docs/ --check", 2, "--dry-run"),
         ("--dry-run", 2, "need --only"),
         ("--into old/", 2, "need --only"),
@@ -156,7 +158,7 @@ def test_different_files_are_replaced_only_when_asked(only: Run, client: Client)
     planned = only("docs/", "--overwrite", "--dry-run")
     assert (planned.stdout.count(b"put docs/"), b"dry run" in planned.stdout, files_of(client)) == (8, True, before)
     done = only("docs/")
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, b"4 restored, 4 skipped")
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (3, b"4 restored, 4 skipped")
     assert (done.stderr.count(b": not restored"), b"--overwrite" in done.stderr) == (4, True)
     assert files_of(client) == DOCS | before
     lines = [*map(json.loads, only("docs/a", "--json").stdout.splitlines())]

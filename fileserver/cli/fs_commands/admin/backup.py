@@ -309,7 +309,8 @@ def restore(
     the backup is complete.
 
     With --only, the files are written as new versions, with their attributes. That needs only the permission to write
-    them. Nothing is deleted, and existing files stay as they are unless you add --overwrite.
+    them. Nothing is deleted. Files that differ from the backup's stay as they are, and the exit status is 3, unless you
+    add --overwrite.
     """
     if only is None and (exact or into is not None or overwrite or dry_run):
         raise click.UsageError("--exact, --into, --overwrite and --dry-run need --only PREFIX; '' stands for all files")
@@ -326,7 +327,7 @@ def restore(
         if only is not None:
             from fileserver.cli.fs_commands.admin import restore_only as partly  # noqa: PLC0415 - it takes time
 
-            choice = partly.choice_of(only, into, is_exact=exact)
+            choice = partly.choice_of(context, only, into, is_exact=exact)
             with interruptible():
                 partly.restore_only(context, source, choice, overwrites=overwrite, is_dry_run=dry_run, as_json=as_json)
             return

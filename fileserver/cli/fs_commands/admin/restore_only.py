@@ -15,9 +15,10 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
+from fileserver.cli.fs_commands.files.targets import looks_misplaced, why_odd
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.terminal import one_line
-from fileserver.client import ClientError, IncompleteError, NoSuchFileError
+from fileserver.client import ClientError, IncompleteError, NoSuchFileError, VersionError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.session import run
 from fileserver.model.names import name_of, path_of
@@ -50,7 +51,7 @@ class _Report(PrintedReport):
             self.warn("to replace the skipped files, use --overwrite; to restore them elsewhere, use --into")
 
 
-def choice_of(only: str, into: str | None, *, is_exact: bool) -> Choice:
+def choice_of(context: click.Context, only: str, into: str | None, *, is_exact: bool) -> Choice:
     """Return the files that the options name. Refuse an ``--into`` that would garble their names."""
     with explained_errors():
         prefix, target = (path_of(encode_prefix(os.fsencode(it))) for it in (only, only if into is None else into))
@@ -61,6 +62,10 @@ def choice_of(only: str, into: str | None, *, is_exact: bool) -> Choice:
         meant = f"{into}{only.rpartition('/')[2]}"
         raise click.UsageError(
             f"--into replaces all of {only}: use --into {meant}, or --only {only}/ for the files of a folder"
+        )
+    if into and into != only and looks_misplaced(context, into):
+        fail(
+            f"--into names a place in the cluster, but {into} {why_odd(into)}: restore into a folder, and then use get"
         )
     return Choice(prefix, target, is_exact)
 
@@ -90,6 +95,8 @@ def restore_only(
     report.summarize(is_dry_run=is_dry_run)
     if report.counts["failed"]:
         sys.exit(EXIT_STATUS[IncompleteError])
+    if report.counts["skipped"]:
+        sys.exit(EXIT_STATUS[VersionError])
 
 
 def _why_nothing(choice: Choice, selection: Selection) -> str:
