@@ -101,7 +101,9 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
         with theirs:
             # In a group of its own, the guard survives what is sent to this one: ^Z, or the SIGKILL of timeout(1).
             arguments = [sys.executable, "-I", "-S", guard.__file__, str(theirs.fileno())]
-            process = subprocess.Popen(arguments, pass_fds=[theirs.fileno()], process_group=0)
+            # The command gets the descriptors that the shell has opened for it. Python's own aren't inherited.
+            os.set_inheritable(theirs.fileno(), True)
+            process = subprocess.Popen(arguments, close_fds=False, process_group=0)
         with suppress(EOFError, ConnectionError):
             ends_at = guard.now() + held.seconds_left
             ours.send(([*map(os.fsencode, command)], environment, group, lease_seconds, ends_at))

@@ -112,6 +112,7 @@ class _Guard:
             process = subprocess.Popen(
                 self._command,
                 env=self._environment,
+                close_fds=False,
                 process_group=self._group,
                 preexec_fn=lambda: _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL),  # noqa: PLW1509 - there are no threads
             )
@@ -150,7 +151,8 @@ def _main() -> None:
     for number in FORWARDED:
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, lambda _number, _frame: None)
-    with Connection(int(sys.argv[1])) as holder, suppress(EOFError, ConnectionError):  # bin/fs lock was killed.
+    os.set_inheritable(descriptor := int(sys.argv[1]), False)
+    with Connection(descriptor) as holder, suppress(EOFError, ConnectionError):  # bin/fs lock was killed.
         holder.send(_Guard(holder).run())
 
 

@@ -38,6 +38,16 @@ def test_a_command_that_cannot_be_run(fs: Run) -> None:
     assert fs("lock", "job", "--", "/etc/passwd").returncode == 126
 
 
+def test_the_command_inherits_the_descriptors_of_the_shell_and_no_others(alone: Address) -> None:
+    command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", str(alone), "lock", "job", "--"]
+    with Process(
+        ["sh", "-c", 'exec "$@" 9>&1', "sh", *command, "sh", "-c", "ls /proc/$$/fd; true"],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+    ) as process:
+        assert process.communicate(timeout=60)[0].split() == [b"0", b"1", b"2", b"9"]
+
+
 def test_only_one_command_runs_and_it_ends_with_its_lock(fs: Run, alone: Address) -> None:
     script = "trap 'echo ended; exit' TERM; echo started; sleep 60 & wait"
     command = ["fs", "--servers", str(alone), "lock", "job", "--", "sh", "-c", script]
