@@ -42,6 +42,10 @@ def test_a_copy_has_contents_and_expiry(fs: Run, other: Address) -> None:
     assert invoke("fs", "--servers", str(other), "read", "copy/large").stdout == LARGE
 
 
+def test_a_prefix_that_matches_nothing_gets_a_warning(fs: Run, other: Address) -> None:
+    assert b"no file's name begins with /copy/" in fs("copy", "--to", str(other), "/copy/").stderr
+
+
 def test_a_copy_to_nowhere(fs: Run) -> None:
     fs("write", "copy/x", "x")
     done = fs("--timeout", "0.1", "copy", "--to", "127.0.0.1:1")

@@ -481,6 +481,8 @@ def copy(
         bulk_client(context) as source,
         bulk_client(context, targets, None if to_ca is None else TlsFiles(to_cert, ca=to_ca)) as target,
     ):
+        if prefix and not source.list(os.fsencode(prefix), limit=1):
+            warn(f"warning: no file's name begins with {prefix}; give it as ls shows it, without a wildcard")
         if follow:
             from fileserver.cli.fs_commands.admin import standby  # noqa: PLC0415 - it takes time, and few need it
 
