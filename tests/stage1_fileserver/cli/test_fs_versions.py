@@ -272,6 +272,15 @@ def test_purge_names_the_old_name_that_still_has_the_secret(fs, ok, client):
     assert b"purge moved/old" in fs("purge", "moved/new").stderr
 
 
+def test_purge_names_the_old_place_of_a_moved_folder(fs, ok, client):
+    client.keep("shifted/")
+    client.write("shifted/old/a", "password")
+    client.write("shifted/old/a", "clean")
+    ok("mv shifted/old shifted/new")
+    assert b"such as shifted/old/a;" in fs("purge", "-r", "shifted/new").stderr
+    assert b"warning" not in fs("purge", "-r", "shifted").stderr
+
+
 def test_purge_of_a_folder_without_a_rule_mentions_the_history(fs, client):
     client.write("unruled/a", "password")
     client.delete("unruled/a")

@@ -37,6 +37,9 @@ from fileserver.protocol.details import format_date
 
 _SEARCHED_NAMES_MAX: Final = 100
 """How many files of a deleted folder are looked up in the history, each with a request."""
+_SEARCHED_VERSIONS_MAX: Final = 1000
+_SEARCHED_RENAMES_MAX: Final = 10
+"""How far to look for files that were moved into a folder."""
 _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
 """Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
 
@@ -183,7 +186,8 @@ def purge(context: click.Context, name: str, recursive: bool, version: int | Non
     administrator(context)
     with connected(context) as client:
         encoded = find_name(client, name, destroys=True)
-        note = _note_on_rename(context, client, encoded)  # The purge removes the traces of the rename.
+        # The purge removes the traces of a rename.
+        note = (recursive and _note_on_move(client, with_slash(encoded))) or _note_on_rename(context, client, encoded)
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
     if note:
@@ -199,6 +203,22 @@ def _note_on_rename(context: click.Context, client: Client, name: bytes) -> str 
             if _earlier_versions(client, former):
                 command = command_line(context, "purge", text := shown(former.decode(), sys.stderr))
                 return f"warning: the file was renamed from {text}, whose versions stay; to remove them, run {command}"
+    return None
+
+
+def _note_on_move(client: Client, folder: bytes) -> str | None:
+    """Return a warning if files came from outside a folder, and have versions there."""
+    if is_too_long(folder):
+        return None
+    with suppress(DeniedError):
+        versions = versions_in(run(client.session.call(ListAllVersions(_SEARCHED_VERSIONS_MAX, prefix=folder))))
+        # The files of one rename share its date, and the oldest version with that date is the one that it made.
+        renames = {each.file.renamed_us: each for each in versions if each.file.renamed_us}
+        for renamed in islice(renames.values(), _SEARCHED_RENAMES_MAX):
+            former = former_name(client, renamed)
+            if former and not former.startswith(folder) and _earlier_versions(client, former):
+                text = shown(former.decode(), sys.stderr)
+                return f"warning: files were moved here, such as {text}; versions under old names need their own purge"
     return None
 
 
