@@ -7,6 +7,9 @@ Invariants
     An answer is forgotten as soon as the mount hears of a change that may concern it: by an event, by a reply that has
     overtaken the event, or by making the change. A question gets its entry before it is sent, so that such a change
     also discards an answer that is still on its way.
+
+    After this mount has changed a name, no cache is used until the watch has come that far. The name may be a lock
+    file, whose holder has to see all that the last one did.
 """
 
 from __future__ import annotations
@@ -49,6 +52,10 @@ class Answers:
         """``now`` reads the clock of leases. With ``bytes_max`` 0, nothing is ever answered from a cache."""
         self.trusted_until = math.inf
         """Until when the watch vouches for the caches. The past has no watch, and needs none."""
+        self.noticed_version = 0
+        """The nodes and the answers have had all events up to this version."""
+        self.needed_version = 0
+        """The version of this mount's last change of a name."""
         self.size_bytes = 0
         self._now: Final = now
         self._bytes_max: Final = bytes_max
@@ -58,7 +65,7 @@ class Answers:
     @property
     def are_usable(self) -> bool:
         """Whether a call may do without the cluster. This reads the clock, since the machine may just have woken up."""
-        return self._bytes_max > 0 and self._now() < self.trusted_until
+        return self._bytes_max > 0 and self.noticed_version >= self.needed_version and self._now() < self.trusted_until
 
     def get(self, name: Name, directory: int) -> Listed | None:
         """Return the answer about a name in a directory, or about the directory itself; None if there is none."""

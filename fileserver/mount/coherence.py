@@ -32,12 +32,11 @@ class Coherence:
         self._open_nodes: Final = open_nodes
         self._remote: Final = remote
         self._nodes: Final = nodes
+        self._answers: Final = nodes.answers
         self._kernel: Final = kernel
         self._watcher: Final = Watcher(
             remote.session, nodes.root.name, None, confirm_seconds=_CONFIRM_SECONDS, with_content=False
         )
-        self._noticed = 0
-        """The nodes have had all events up to this version."""
         self._settled = 0
         """The kernel has dropped what the events up to this version have outdated."""
 
@@ -51,8 +50,8 @@ class Coherence:
     async def start(self) -> None:
         """Begin to watch. Raises ClientError."""
         await self._watcher.start()
-        self._noticed = self._watcher.feed.position or 0
-        self._nodes.answers.trusted_until = self._remote.driver.lease_time() + _TRUST_SECONDS
+        self._answers.noticed_version = self._watcher.feed.position or 0
+        self._answers.trusted_until = self._remote.driver.lease_time() + _TRUST_SECONDS
 
     def close(self) -> None:
         """End the watch."""
@@ -80,19 +79,21 @@ class Coherence:
             change = feed.take()
             if change.what == "reset":
                 self._nodes.doubt_all()
-                self._noticed = self._settled = 0  # This may be another cluster, with lower versions.
+                self._answers.noticed_version = self._settled = 0  # This may be another cluster, with lower versions.
             else:
                 self._nodes.notice(change.name, change.version, is_removal=change.what in ("delete", "expire"))
-        self._noticed = max(self._noticed, feed.boundary)
+        self._answers.noticed_version = max(self._answers.noticed_version, feed.boundary)
 
     async def catch_up(self, version: int) -> None:
         """Wait until no cache has anything that was outdated at a version."""
         if version <= self._settled:
             return
         self._take_events()
-        if version > self._noticed:  # The watch says nothing if the missing versions belong to other folders.
+        if (
+            version > self._answers.noticed_version
+        ):  # The watch says nothing if the missing versions belong to other folders.
             await self._read_log(version)
-            self._noticed = max(self._noticed, version)
+            self._answers.noticed_version = max(self._answers.noticed_version, version)
         for node in self._nodes.changing:
             if node.is_stale:
                 self._nodes.invalidate(node)
@@ -122,7 +123,7 @@ class Coherence:
 
     async def _read_log(self, version: int) -> None:
         try:
-            pages = await self._remote.call(Log(self._noticed + 1, version, self._nodes.root.name))
+            pages = await self._remote.call(Log(self._answers.noticed_version + 1, version, self._nodes.root.name))
         except RequestError as error:
             if not isinstance(error.__cause__, GoneError):
                 raise

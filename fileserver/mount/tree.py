@@ -302,6 +302,7 @@ class Tree:
                     self._nodes.doubt(directory)
                     raise _Outdated from None
             raise
+        self._nodes.answers.needed_version = max(self._nodes.answers.needed_version, version)
         for directory in directories:
             self._nodes.touch(directory, version)
             self.times.note(directory)

@@ -133,6 +133,24 @@ class Caches:
                 assert await self.me.list_directory(b"") == [b"f", b"journal", b"lock"]
                 assert {path: await self.me.cat(path) for path in written} == written
 
+    async def a_lock_file_overtakes_the_events_of_its_last_holder(self) -> None:
+        """Git compares a branch with its expected value once it has created the lock file."""
+        written = {}
+
+        async def push() -> None:
+            for path in (b"main", b"topic"):
+                written[path] = await self.remote.put(path + b".lock", NEW | os.O_EXCL)
+                await self.remote.rename(path + b".lock", path)
+
+        await self.me.put(b"main")
+        await self.me.sleep(1)
+        await self.me.cat(b"main")
+        await self._miss(b"topic")
+        self._delay_events()
+        await self._remotely(push)
+        await self.me.put(b"main.lock", NEW | os.O_EXCL)
+        assert {path: await self.me.cat(path) for path in written} == written
+
     async def the_machine_sleeps_through_a_change(self) -> None:
         """seaweedfs#8173."""
         self.me.mount.is_calm = False
