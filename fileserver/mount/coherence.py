@@ -37,6 +37,8 @@ class Coherence:
         self._watcher: Final = Watcher(
             remote.session, nodes.root.name, None, confirm_seconds=_CONFIRM_SECONDS, with_content=False
         )
+        self._replacements = 0
+        """The watcher's count at the last reset."""
         self._settled = 0
         """The kernel has dropped what the events up to this version have outdated."""
 
@@ -78,6 +80,9 @@ class Coherence:
         while feed.changes:
             change = feed.take()
             if change.what == "reset":
+                if self._replacements != self._watcher.replacements:
+                    self._replacements = self._watcher.replacements
+                    self._nodes.start_over()
                 self._nodes.doubt_all()
                 self._answers.noticed_version = self._settled = 0  # This may be another cluster, with lower versions.
             else:

@@ -432,6 +432,21 @@ class NodeTable:
             elif not node.is_gone:
                 self.doubt(node)
 
+    def start_over(self) -> None:
+        """Forget all versions and identities, because the cluster was restored, recovered or replaced.
+
+        Its files may be older than the nodes, or be others with the same identities. Directories go on by their names,
+        so that programs keep their working directories.
+        """
+        self._recent, self._less_recent = {}, {}
+        self.answers.needed_version = 0
+        for node in self._by_number.values():
+            if node is self.root or (node.is_directory and self.named(node.name) is node):
+                self._relist(node, node.name, FOLDER)
+                node.heard, node.entries_changed = 0, EntryChange(0, self._options.date_ns())
+            else:
+                self.lose(node)
+
     def invalidate(self, node: Node) -> None:
         """Tell the kernel that a node has changed."""
         self._drop_content(node)

@@ -66,6 +66,8 @@ class Watcher:
         self._with_content: Final = with_content
         self._patience_seconds = _PATIENCE_SECONDS
         self._cluster_id: object = None
+        self.replacements = 0
+        """How often another cluster has taken the place of the last one. A ``reset`` follows each time."""
         self.feed: Final = Feed(None if after is None else check_version(after))
         self.is_loaded = True
         """False while a ``reset`` is due."""
@@ -158,6 +160,7 @@ class Watcher:
         cluster_id = connection.status.get("cluster_id") or self._cluster_id
         if self._cluster_id not in (None, cluster_id):  # Another cluster's versions mean something else.
             self.is_loaded = False
+            self.replacements += 1
         self._cluster_id = cluster_id
         if not self.is_loaded:
             await self._load_files(connection)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import re
+import shutil
 import signal
 import stat
 import subprocess
@@ -109,6 +110,29 @@ def test_calls_fail_after_the_timeout_and_the_mount_recovers(cluster: testing.Cl
     cluster.kill()
     mount.process.terminate()
     assert mount.exit_status() == 0
+
+
+def test_a_mount_goes_back_with_a_restored_cluster(
+    cluster: testing.Cluster, make_mount: MakeMount, tmp_path: Path
+) -> None:
+    def fs(command: str) -> None:
+        assert invoke("fs", "--servers", *cluster.servers, command, tmp_path / "backup").returncode == 0
+
+    directory, files = make_mount().ready().path / "directory", {"edited": "the good content", "renamed": "content"}
+    directory.mkdir()
+    for name, content in files.items():
+        (directory / name).write_text(content)
+    fs("backup")
+    (directory / "edited").write_text("bad")
+    (directory / "renamed").rename(directory / "elsewhere")
+    assert (directory / "elsewhere").read_text() == "content"
+    cluster.kill()
+    shutil.rmtree(cluster.directory / "server-1")
+    (cluster.directory / "server-1").mkdir()
+    cluster.restart()
+    fs("restore")
+    until(lambda: (directory / "edited").stat().st_size == len(files["edited"]))
+    assert {each.name: each.read_text() for each in directory.iterdir()} == files
 
 
 def test_the_size_limit_and_a_watch_that_cannot_resume(make_mount):
