@@ -26,7 +26,7 @@ from fileserver.model.commands import Rename, RenameAll, TransactionCommand
 from fileserver.model.files import File, Name
 
 CACHE_SECONDS: Final = 60
-"""The watch ends a cached entry much sooner if the file changes. But no event reports a change of permissions."""
+"""The watch ends a cached entry much sooner if the file changes. But it can miss a change of permissions."""
 BYTES_MAX: Final = 32 << 20
 _OVERHEAD_BYTES: Final = 500
 """An upper estimate for the objects of an entry, or of a file in it."""

@@ -21,6 +21,8 @@ _CONFIRM_SECONDS: Final = 1.0
 """How often the watch proves that it has missed nothing."""
 _TRUST_SECONDS: Final = 5.0
 """How long caches are used without such a proof. An election takes less."""
+_OVERDUE_SECONDS: Final = 0.01
+"""The shortest wait for the end of that time, since timers and leases have different clocks."""
 
 
 class Coherence:
@@ -61,19 +63,29 @@ class Coherence:
 
     async def follow(self) -> None:
         """Pass on events until cancelled. Caches aren't used while the watch can't prove that it works."""
-        driver, nodes = self._remote.driver, self._nodes
-        started_at = driver.lease_time()
+        driver, answers = self._remote.driver, self._answers
         while True:
             try:
                 await self._watcher.receive(driver.now() + _CONFIRM_SECONDS)
             except ClientError:  # The user may have lost a permission, which every other request reports as well.
                 await driver.sleep(_CONFIRM_SECONDS)
             self._take_events()
-            was_trusted = nodes.is_trusted
-            nodes.answers.trusted_until = max(self._watcher.feed.confirmed_at, started_at) + _TRUST_SECONDS
-            nodes.is_trusted = driver.lease_time() < nodes.answers.trusted_until
-            if was_trusted and not nodes.is_trusted:
-                nodes.doubt_all()
+            answers.trusted_until = max(answers.trusted_until, self.confirmed_at + _TRUST_SECONDS)
+            self._update_trust()
+
+    async def end_trust_in_time(self) -> None:
+        """Drop the caches whenever the proof is overdue, until cancelled. `follow` may be waiting for a server then."""
+        driver = self._remote.driver
+        while True:
+            seconds_left = self._answers.trusted_until - driver.lease_time()
+            await driver.sleep(max(seconds_left, _OVERDUE_SECONDS) if self._nodes.is_trusted else _CONFIRM_SECONDS)
+            self._update_trust()
+
+    def _update_trust(self) -> None:
+        nodes, was_trusted = self._nodes, self._nodes.is_trusted
+        nodes.is_trusted = self._remote.driver.lease_time() < self._answers.trusted_until
+        if was_trusted and not nodes.is_trusted:
+            nodes.doubt_all()
 
     def _take_events(self) -> None:
         feed = self._watcher.feed

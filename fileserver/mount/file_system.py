@@ -126,6 +126,7 @@ class FileSystem:
             self._may_write_all = True
         await self._coherence.start()
         self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
+        self._tasks.append(session.driver.spawn(self._coherence.end_trust_in_time, "end trust"))
         self._tasks.append(session.driver.spawn(self._nodes.former_names.follow, "follow drops"))
         self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
         self._tasks.append(session.driver.spawn(self._tree.times.save_after_pauses, "save times"))

@@ -180,6 +180,19 @@ class Caches:
         await self.me.sleep(110)
         assert await self.me.cat(b"f")
 
+    async def the_trust_ends_while_the_watch_waits_for_a_server(self) -> None:
+        """The kernel answers ``stat`` by itself, so it has to be told in time."""
+        self.me.mount.is_calm = self.remote.mount.is_calm = False
+        await self.me.put(b"f")
+        await self.me.sleep(1)
+        await self.me.size_of(b"f")
+        for server in self.cluster.up:
+            self.cluster.pause(server, 100 * SECOND_US)
+        await self.me.sleep(TRUST_SECONDS + PROMPT_SECONDS)
+        with pytest.raises(OSError, match=r"Errno 5\b"):
+            await self.me.size_of(b"f")
+        await self.me.sleep(110)
+
 
 @pytest.mark.parametrize("name", [name for name in vars(Caches) if not name.startswith("_")])
 def test_a_cached_mount_stays_right_if(name: str) -> None:
