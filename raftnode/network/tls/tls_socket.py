@@ -215,7 +215,8 @@ async def shake_hands(
             await _send(connected, outgoing.read())
             if needs_input:
                 await _receive(connected, incoming)
-        patience_seconds -= trio.current_time() - started_at
+        # Input that arrives together with the deadline wins, and Trio refuses a negative timeout.
+        patience_seconds = max(patience_seconds - (trio.current_time() - started_at), 0)
         try:
             if workers is None:
                 step()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from raftnode.network.handshake import BadHello, Hello, receive_hello, send_hello
 from raftnode.network.links import Address, Network
@@ -16,6 +18,7 @@ from raftnode.network.sockets.tls_network import PeerTls, TlsNetwork
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.names import is_named, names_of
+from raftnode.network.tls.tls_socket import shake_hands
 from tests.stage3_raftnode.network.transports import Member, start_on_ports
 
 PATIENCE_SECONDS = 60
@@ -152,3 +155,19 @@ def test_certificates_name_hosts() -> None:
     )
     assert all(is_named(host, names) for host in ("FILES.example.", "a.lan", "::1", "0::1"))
     assert not any(is_named(host, names) for host in ("example", "lan", "a.b.lan", "x.files.example", "::2"))
+
+
+async def test_bytes_that_arrive_just_as_the_time_is_up(certificates: Path, mock_clock: trio.testing.MockClock) -> None:
+    ours, theirs = socket.socketpair()
+    ours.setblocking(False)
+
+    async def be_late() -> None:
+        await trio.testing.wait_all_tasks_blocked()
+        theirs.send(b"\x16\x03")
+        mock_clock.jump(31)
+
+    with ours, theirs:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(be_late)
+            with pytest.raises(trio.TooSlowError):
+                await shake_hands(ours, network(certificates).tls.accepting, patience_seconds=30)
