@@ -241,6 +241,8 @@ async def _probe(peer: Address, nonce: bytes, own_id: int) -> None:
                     received += more
                 if received == nonce:
                     return
+    except UnicodeError:  # Trio is stricter about international names than `is_host`.
+        why = "that isn't a valid host name"
     except (OSError, trio.BrokenResourceError) as error:
         cause = error.__cause__ or error
         first = cause.exceptions[0] if isinstance(cause, ExceptionGroup) else cause  # Trio has tried each address.

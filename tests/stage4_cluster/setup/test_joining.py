@@ -122,6 +122,12 @@ def test_a_host_that_the_cluster_cannot_reach(single):
     )
 
 
+def test_a_host_that_the_cluster_cannot_look_up(single):
+    """Python's encoding of international names accepts it, and Trio's doesn't."""
+    why = refusal(single, single.invite(single.machines[0]), "--host", "büro_1.localhost", "--listen", "127.0.0.1")
+    assert "(that isn't a valid host name)" in why
+
+
 @pytest.mark.parametrize(("skew", "word"), [(3600, "ahead of"), (-400 * 86400, "behind")])
 def test_a_wrong_clock(single, monkeypatch, skew, word):
     token, real = single.invite(single.machines[0]), time.time
