@@ -199,7 +199,10 @@ class _Certificates:
             if contents == self.trial.contents:
                 self.refusal = None
                 return False
-            self._switch_to(contents)
+            try:
+                self._switch_to(contents)
+            except OSError as error:  # OpenSSL reads from files, and the process may have too many open.
+                raise CertificateError("cert", f"{files.cert} can't be tried: {error.strerror or error}") from error
         except CertificateError as error:
             self.refusal = re.sub(r"\S*/", "", error.why)
             reported, self._reported = self._reported, (self._stamp, error.why)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import logging
+import os
 import shutil
 import ssl
 import subprocess
@@ -80,6 +82,24 @@ def test_files_that_cannot_be_used_change_nothing(config: ClusterConfig, caplog:
     why = f"{directory}/server-1.key isn't the key of the certificate in {directory}/server-1.pem"
     (line,) = caplog.records
     assert line.why.startswith(why)
+
+
+def test_new_files_wait_while_the_process_can_open_no_more(
+    config: ClusterConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(_name: str) -> int:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    encryption = Encryption(config, 1)
+    before = encryption.in_use
+    make_certificates(config.directory / "certificates", config, days=10)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "memfd_create", refuse)
+        renew(encryption)
+    assert encryption.in_use == before
+    assert [each["refused"] for each in encryption.status()] == ["server-1.pem can't be tried: Too many open files"]
+    encryption.renew()
+    assert encryption.in_use != before
 
 
 def test_the_status_has_a_refusal_until_the_files_are_right_again(config: ClusterConfig) -> None:
