@@ -27,7 +27,8 @@ class LineWriter:
     """Writes lines from a thread of its own, during a ``with`` block.
 
     So a terminal paused by ^S, a pipe that nobody reads, or a disk that hangs stops neither the program nor its end.
-    Lines that can't be written are dropped. Their number is written once it is possible again.
+    Lines that can't be written are dropped. Their number is written once it is possible again, after the rest of any
+    line that a full disk has cut.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class LineWriter:
     def _write_lines(self) -> None:
         target = self._target
         count_max = 1 if isinstance(target, int) else _LINES_AT_ONCE  # A pipe keeps only short writes in one piece.
+        unwritten = bytearray()
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._waiting or self._is_ending)
@@ -75,25 +77,25 @@ class LineWriter:
                     break
                 lines, lost = [self._waiting.popleft() for _ in range(min(len(self._waiting), count_max))], self._lost
             text = "".join(f"{line}\n" for line in ([self._lost_note(lost), *lines] if lost else lines))
-            is_written = False
+            unwritten += (data := text.encode("utf-8", self._errors))
             with suppress(OSError):
-                _write_all(
-                    target if isinstance(target, int) else target.descriptor(), text.encode("utf-8", self._errors)
-                )
-                is_written = True
+                _write_all(target if isinstance(target, int) else target.descriptor(), unwritten)
+            if not (is_begun := len(unwritten) < len(data)):
+                del unwritten[-len(data) :]
             with self._changed:
-                self._lost += -lost if is_written else len(lines)
+                self._lost += -lost if is_begun else len(lines)
         if isinstance(target, int):
             os.close(target)
         else:
             target.close()
 
 
-def _write_all(descriptor: int, data: bytes) -> None:
+def _write_all(descriptor: int, data: bytearray) -> None:
+    """Write the data, and remove from it what has been written. Raises OSError."""
     poller = select.poll()
     poller.register(descriptor, select.POLLOUT)
     while data:
         try:
-            data = data[os.write(descriptor, data) :]
+            del data[: os.write(descriptor, data)]
         except BlockingIOError:  # A program that shares the pipe has made it non-blocking.
             poller.poll()

@@ -62,3 +62,18 @@ def test_lines_that_cannot_be_written_are_counted(tmp_path: Path, monkeypatch: p
         for line in ("first", "second", "third", "fourth"):
             output.write(line)
     assert (tmp_path / "log").read_text().splitlines() == [LOST + "2", "third", "fourth"]
+
+
+def test_a_line_that_a_full_disk_has_cut_is_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write, rooms = os.write, [3, 0, 0]
+
+    def fill_the_disk(descriptor: int, data: bytes) -> int:
+        if not (room := rooms.pop(0) if rooms else len(data)):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write(descriptor, data[:room])
+
+    monkeypatch.setattr(os, "write", fill_the_disk)
+    with (tmp_path / "log").open("w") as file, LineWriter(file.fileno()) as output:
+        for line in ("first", "second", "third"):
+            output.write(line)
+    assert (tmp_path / "log").read_text().splitlines() == ["first", LOST + "1", "third"]
