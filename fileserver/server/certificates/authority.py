@@ -141,7 +141,9 @@ def hosts_of(server: ServerConfig, config: ClusterConfig) -> set[str]:
     hosts = {address.host for address in server.addresses.values()}
     if all(is_loopback(host) for host in hosts):
         hosts |= {"localhost", "127.0.0.1", "::1"}
-    return hosts | {*config.http_hosts} - {"*"}
+    aliases = {*config.http_hosts} - {"*"}
+    # Most clients of S3 put the bucket in front of the host. TLS libraries refuse a wildcard before a single label.
+    return hosts | aliases | {f"*.{each}" for each in aliases if "." in certified_name(each) and not ip_of(each)}
 
 
 @lru_cache(maxsize=2)  # Anybody can make a server check a join token, and parsing an RSA key is slow.

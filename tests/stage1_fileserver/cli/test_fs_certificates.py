@@ -29,7 +29,8 @@ def test_certificates_for_servers_and_clients(tmp_path: Path) -> None:
     assert names(done.stdout) == ["ca.pem", "server-1.pem", "server-2.pem", "anna.pem"]
     assert {file.stat().st_mode & 0o077 for file in place.glob("*.key")} == {0}
     assert shown(place / "server-2.pem", "-ext subjectAltName").splitlines()[1].split() == [
-        *("IP", "Address:10.0.0.2,", "DNS:files-1.example.com,", "DNS:www.example.com")
+        "DNS:*.www.example.com,",
+        *("IP", "Address:10.0.0.2,", "DNS:files-1.example.com,", "DNS:www.example.com"),
     ]
     assert shown(place / "anna.pem", "-subject") == "subject=CN = anna\n"
 

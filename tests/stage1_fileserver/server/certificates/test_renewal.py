@@ -49,6 +49,14 @@ def test_for_another_host_or_a_shorter_life(config):
     assert renew_if_due(attrs.evolve(config, certificate_lifetime_seconds=DAY), 1, NOW)
 
 
+def test_a_bucket_can_precede_an_alias(config):
+    config = attrs.evolve(config, http_hosts=("files.example.com", "bücher.example", "quintet", "10.0.0.1", "*"))
+    assert [renew_if_due(config, 1, NOW) for _ in range(2)] == [True, False]
+    for host in ("shop.files.example.com", "shop.bücher.example", "quintet", "10.0.0.1"):
+        assert not failures(config, host)
+    assert failures(config, "shop.example.com")
+
+
 @pytest.mark.parametrize(
     "damage", [b"", b"\xff" * 100, b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"]
 )
