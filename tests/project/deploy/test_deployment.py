@@ -199,3 +199,7 @@ def test_one_service_builds_the_image_for_all() -> None:
     services = yaml.safe_load((DEPLOY / "compose/compose.yml").read_text())["services"].values()
     assert sum("build" in service for service in services) == 1
     assert {(service["image"], service["pull_policy"]) for service in services} == {("quintet", "never")}
+
+
+def test_systemd_leaves_a_gateway_that_ran_out_of_memory_to_its_server() -> None:
+    assert "OOMPolicy=continue" in (ROOT / "deploy/systemd/quintet.service").read_text().splitlines()
