@@ -2,6 +2,9 @@
 
 Files are only ever created exclusively or linked. So nothing writes to content that an earlier backup shares, and the
 file system itself says which paths it can't have, be it for their length, their case or their characters.
+
+A server closes the connection of a client that stops reading. So an unchanged file that can't be linked stays empty
+until the dump has ended, and is copied then.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from itertools import chain
 from typing import Final
 
 from fileserver.backup.dumps import Dump, Interrupted
-from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Record, Summary, write_manifest
+from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Manifest, Record, Summary, write_manifest
 from fileserver.backup.new_file import flush_directory
 from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
@@ -36,6 +39,8 @@ _BAD_PATH: Final = frozenset(
 _OTHERS_PER_FOLDER: Final = 1000
 _FEW_FILES: Final = 100
 """So many are flushed one by one, because flushing a whole file system also waits for other programs' data."""
+UNFLUSHED_BYTES_MAX: Final = 64 << 20
+"""Flushing all of a large file at once could take a slow disk longer than the server waits."""
 _CHANGED: Final = "the previous backup was changed or removed while this one was made"
 
 
@@ -69,6 +74,8 @@ class TreeWriter:
             write_manifest(file, self._manifest(number))
             file.flush()
             os.fsync(file.fileno())
+        if self.copied and self._previous:
+            self._copy_unlinked(self._previous)
         if self._flushes_each:
             for folder, *_ in os.fwalk(dir_fd=self._top):
                 flush_directory(folder, self._top)
@@ -119,42 +126,61 @@ class TreeWriter:
         if (folder := parent_of(path)) != self._last_folder:
             self._make_folder(folder)
         if old is None or self._previous is None:
-            record = self._write(path, file, fingerprint, chain(loaded_pieces(file.content), self.dump.pieces()))
-            self.fetched_bytes += record.size
-            return record
+            pieces = chain(loaded_pieces(file.content), self.dump.pieces())
+            checksum, found = self._write(self._create(path), pieces, file.modified_us * 1000)
+            self.fetched_bytes += found.st_size
+            return Record(checksum, found.st_size, found.st_mtime_ns, fingerprint, path)
         source = self._previous.source
         if not self._previous.is_intact(old):
             raise Interrupted(_CHANGED)
         try:
             os.link(old.path, path, src_dir_fd=source.descriptor, dst_dir_fd=self._top, follow_symlinks=False)
         except OSError:  # File systems refuse links with many different errors. Any other problem stops the copy too.
-            try:
-                record = self._write(path, file, fingerprint, source.pieces(old))
-            except DamagedContent as error:
-                with suppress(DamagedContent):
-                    source.verify()  # Mark all damage, so that one more attempt is enough.
-                raise Interrupted(f"in the previous backup, {error}") from error
+            _, found = self._write(self._create(path), (), file.modified_us * 1000, is_final=not old.size)
             self.copied += 1
-            return record
+            return old._replace(path=path, mtime_ns=found.st_mtime_ns)
         return old if path == old.path else old._replace(path=path)
 
-    def _write(self, path: bytes, file: File, fingerprint: bytes, pieces: Iterable[bytes]) -> Record:
-        digest, descriptor = sha256(), self._create(path)
+    def _copy_unlinked(self, previous: Previous) -> None:
+        """Fill the files that are still empty."""
+        with open(os.open(MANIFEST, os.O_RDONLY, dir_fd=self._top), "rb") as file:
+            for _, record in Manifest(file).records():
+                found = os.lstat(record.path, dir_fd=self._top)
+                if found.st_size == record.size:
+                    continue
+                # A link is short if its file has been cut since. Writing to it would change the previous backup.
+                if found.st_nlink > 1 or (old := previous.find(record.fingerprint)) is None:
+                    raise Interrupted(_CHANGED)
+                try:
+                    descriptor = os.open(record.path, os.O_WRONLY, dir_fd=self._top)
+                    self._write(descriptor, previous.source.pieces(old), record.mtime_ns)
+                except DamagedContent as error:
+                    with suppress(DamagedContent):
+                        previous.source.verify()  # Mark all damage, so that one more attempt is enough.
+                    raise Interrupted(f"in the previous backup, {error}") from error
+
+    def _write(
+        self, descriptor: int, pieces: Iterable[bytes], mtime_ns: int, *, is_final: bool = True
+    ) -> tuple[bytes, os.stat_result]:
+        """Fill and close a file. Return its checksum and its status, since the file system may round the time."""
+        digest, unflushed_bytes = sha256(), 0
         try:
             for piece in pieces:
                 digest.update(piece)
                 written = 0
                 while written < len(piece):
                     written += os.write(descriptor, piece[written:])
-            if file.modified_us:
+                if self._flushes_each and (unflushed_bytes := unflushed_bytes + written) >= UNFLUSHED_BYTES_MAX:
+                    os.fsync(descriptor)
+                    unflushed_bytes = 0
+            if mtime_ns:
                 with suppress(PermissionError):  # Some network file systems give all files to one owner.
-                    os.utime(descriptor, ns=(file.modified_us * 1000,) * 2)
-            if self._flushes_each:
+                    os.utime(descriptor, ns=(mtime_ns, mtime_ns))
+            if self._flushes_each and is_final:
                 os.fsync(descriptor)
-            found = os.fstat(descriptor)  # The file system may have rounded the time.
+            return digest.hexdigest().encode(), os.fstat(descriptor)
         finally:
             os.close(descriptor)
-        return Record(digest.hexdigest().encode(), found.st_size, found.st_mtime_ns, fingerprint, path)
 
     def _create(self, path: bytes) -> int:
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shlex
@@ -15,6 +16,7 @@ from random import Random
 
 import pytest
 
+from fileserver.backup import tree_writer
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.restoring import check, restore
 from fileserver.backup.series import Saved, locked_series
@@ -211,6 +213,45 @@ def test_keep_spares_the_last_backup_with_files_and_other_entries(client: Client
     back_up(client, tmp_path, keep=1)
     empty = back_up(client, tmp_path, keep=1).path
     assert {*tmp_path.iterdir()} == {*foreign, with_files, empty, tmp_path / "latest"}
+
+
+@pytest.fixture
+def without_links(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object, **__: object) -> None:
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    monkeypatch.setattr(os, "link", refuse)
+
+
+@pytest.mark.usefixtures("without_links")
+def test_no_server_waits_while_unchanged_files_are_copied(client: Client, tmp_path: Path) -> None:
+    """It would close the connection after `request_progress_timeout`."""
+    back_up(client, tmp_path)
+    client.write("t/c", b"new")
+    sizes = {}
+    at_last_file = Once(lambda: sizes.update({it.name: it.stat().st_size for it in tmp_path.glob(".*/files/t/*")}), 3)
+    assert restored(back_up(client, tmp_path, at_last_file).path) == everything(client)
+    assert sizes == {"a": 0, "b": 0, "c": 3}
+    assert back_up(client, tmp_path).fetched_bytes == 0
+
+
+@pytest.mark.usefixtures("without_links")
+def test_rot_is_never_copied(client: Client, tmp_path: Path) -> None:
+    file = back_up(client, tmp_path).path / "files/t/a"
+    before = file.stat()
+    file.write_text("rot")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+    saved = back_up(client, tmp_path)
+    assert (saved.fetched_bytes, check(saved.path).files) == (3, 2)
+
+
+def test_a_large_file_is_flushed_in_steps(client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes = []
+    monkeypatch.setattr(tree_writer, "UNFLUSHED_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(os, "fsync", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
+    client.truncate("t/a", 5 << 20)
+    back_up(client, tmp_path)
+    assert any(1 << 20 <= size < 3 << 20 for size in sizes)
 
 
 def test_a_small_disk_without_links(client: Client, exfat: Path, capsys: pytest.CaptureFixture[str]) -> None:
