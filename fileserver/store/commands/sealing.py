@@ -7,6 +7,9 @@ Theory of operation
     Clients mustn't notice. So the history goes on charging the content as small, and quotas ignore the bytes of a
     medium blob that a patch or a truncation hides. These bytes mustn't stay on disk, since nobody pays for them and
     they may be purged. So the leader sends the rest of the blob with `Unseal`, which makes it loose again.
+
+    A quota can therefore be more generous to a file that was sealed before it grew large, since the same bytes would
+    otherwise be in an ordinary blob. Servers still agree, because all of them seal at the same point of the log.
 """
 
 from __future__ import annotations

@@ -137,6 +137,16 @@ def test_a_store_that_seals_behaves_like_one_that_does_not(seed: int) -> None:
         assert visible(store) == visible(plain)
 
 
+def test_a_quota_ignores_the_hidden_bytes_of_a_file_that_was_sealed_before_it_grew() -> None:
+    start = quota(b"s/", 10 * SIZE), write(NAME, picture(1) * 5)
+    plain, store = new_store(), sealed_store(*start)
+    run(plain, *start)
+    for each in (plain, store):
+        run(each, append(NAME, picture(2) * 4), patch(1, picture(3), NAME))
+    stores = plain, restored(plain.snapshot()), store, restored(store.snapshot())
+    assert [run(each, append(NAME, b"x")) for each in stores] == [[OVER_QUOTA], [OVER_QUOTA], [4], [4]]
+
+
 def test_snapshots_only_name_sealed_files_and_versions_with_their_history() -> None:
     writes = [write(NAME, picture(number)) for number in range(5)]
     others = write(b"new", picture(5)), rename(b"new", b"t"), append(b"s/log", picture(6)), delete(b"s/log")
