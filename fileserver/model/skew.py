@@ -10,6 +10,12 @@ TOLERANCE_US: Final = 2_000_000
 """Clocks that differ by no more than this agree."""
 
 
+class DoubtfulDate(int):
+    """A date in microseconds that no majority of the voters' clocks has confirmed."""
+
+    __slots__ = ()
+
+
 def describe_skew(seconds: float) -> str | None:
     """Say how a clock that is so far ahead is wrong; None if it is right."""
     if abs(seconds) * MICROSECONDS <= TOLERANCE_US:

@@ -146,7 +146,9 @@ class Store(State):
         batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
         if self.cluster_version >= VERSION_4:
-            self.date_us = self.dates.date_batch(self.clock_us, batch.date_us, self.date_us)
+            self.date_us = self.dates.date_batch(
+                self.clock_us, batch.date_us, self.date_us, is_doubtful=batch.is_date_doubtful
+            )
         elif batch.date_us:
             self.date_us, self.dated_clock_us = batch.date_us, self.clock_us
         self.first_date_us = self.first_date_us or batch.date_us

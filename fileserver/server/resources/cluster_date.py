@@ -4,7 +4,8 @@ Theory of operation
     Every date is kept as an offset from this server's monotonic clock. Three defences follow each other:
 
     1. A server ignores a jump of its own wall clock until the jump has lasted an hour (`_OwnClock`).
-    2. Servers report the result to each other, and use the median of the voters.
+    2. Servers report the result to each other, and use the median of the voters. If silent voters leave several
+       possibilities, the date is a `DoubtfulDate`, and lifecycle rules allow for a later correction.
     3. Neither helps if most servers start with a wrong clock. A date before that of the log is then ignored for an
        hour. A later one can't be told from an outage, so changes get it at once, but lifecycle rules wait for an hour.
 
@@ -19,7 +20,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.model.files import DATE_US_MAX, MICROSECONDS
-from fileserver.model.skew import TOLERANCE_US
+from fileserver.model.skew import TOLERANCE_US, DoubtfulDate
 from fileserver.protocol.details import format_date
 from fileserver.store.store import Store
 from fileserver.store.tables.date_table import PROBATION_US
@@ -94,6 +95,7 @@ class ClusterDate:
         self._heard: Final[dict[int, _Heard]] = {}
         self._certain_us: int | None = None
         """The last offset about which the voters left no doubt."""
+        self._is_guess = False
         self._has_doubts = True
         self.is_known = False
         """Whether the date rests on more than this server's own clock, where there are others."""
@@ -101,7 +103,8 @@ class ClusterDate:
     def read_us(self) -> int:
         """Return the date. If the own wall clock agrees, it is used, since no message has delayed it."""
         wall_us, date_us = self._wall_us(), self._now_us() + self._offset_us
-        return wall_us if -TOLERANCE_US <= wall_us - date_us <= TOLERANCE_US and wall_us > 0 else _valid(date_us)
+        date_us = wall_us if -TOLERANCE_US <= wall_us - date_us <= TOLERANCE_US and wall_us > 0 else _valid(date_us)
+        return DoubtfulDate(date_us) if self._is_guess else date_us
 
     def read_seconds(self) -> float:
         """Return the date as `time.time` does."""
@@ -163,6 +166,8 @@ class ClusterDate:
             self.is_known = False
         is_behind_log = self._chosen_us < logged_us - TOLERANCE_US
         self._offset_us = logged_us if is_behind_log and is_young else self._chosen_us
+        # Release 0.4.0, which doesn't report, couldn't read a batch with a doubtful date either.
+        self._is_guess = all_report and not _agree(self._chosen_us, self._certain_us)
         self._has_doubts = is_behind_log or not _agree(wall_us, agreed_us)
         return DateReport(_valid(now_us + own_us), 0 if agreed_us is None else _valid(now_us + self._offset_us))
 

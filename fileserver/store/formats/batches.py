@@ -30,7 +30,8 @@ Theory of operation
     A command is ``[tag, *fields]``, as declared in :mod:`fileserver.model.commands`. Fields of the type `Content` have
     only the size; their bytes follow the CBOR array, so that they are copied no more than necessary.
 
-    Kind 129 is followed by the date of the batch, in microseconds since 1970; its count is 8.
+    Kind 129 is followed by the date of the batch, in microseconds since 1970; its count is 8. Since cluster version
+    4, kind 130 takes its place if the date is a `DoubtfulDate`.
 
     A batch that uses promised blobs (:mod:`fileserver.store.tables.staging_table`) has a prefix: the byte 4, the number
     of these blobs (4 bytes), and their ids. Servers read the prefix before they save the entry, and ignore it
@@ -66,6 +67,7 @@ from fileserver.model.files import (
     Attributes,
     attributes_bytes,
 )
+from fileserver.model.skew import DoubtfulDate
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
@@ -93,6 +95,8 @@ _TEXT_SIZES: Final = struct.Struct("<II")
 _PROPOSALS: Final = 128
 _DATE_US: Final = struct.Struct("<Q")
 _DATE_HEAD: Final = _SECTION.pack(129, _DATE_US.size)
+_DOUBTFUL_DATE_HEAD: Final = _SECTION.pack(130, _DATE_US.size)
+_DATE_HEADS: Final = _DATE_HEAD, _DOUBTFUL_DATE_HEAD
 _PROPOSALS_DEPTH: Final = 7
 """The section, a proposal, its commands, a command, its attributes, an attribute, and a string."""
 
@@ -110,9 +114,10 @@ class BadBatch(ValueError):
 class Batch(list[Proposal | Writes]):
     """The proposals of a log entry."""
 
-    __slots__ = ("date_us",)
+    __slots__ = ("date_us", "is_date_doubtful")
     date_us: int
     """When it was proposed, in microseconds since 1970; 0 if it doesn't say."""
+    is_date_doubtful: bool
 
 
 def encode_batch(
@@ -123,7 +128,8 @@ def encode_batch(
     Raises:
         ValueError: the log can't hold the value of a field, or the cluster version lacks a command.
     """
-    buffers = [_PLAIN, _DATE_HEAD, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
+    date_head = _DOUBTFUL_DATE_HEAD if type(date_us) is DoubtfulDate else _DATE_HEAD
+    buffers = [_PLAIN, date_head, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
     content_bytes = 0
     try:
         for (command_type, _), group in groupby(proposals, run_type):
@@ -244,7 +250,7 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
     read = payload.read
     mark = read(1)
     batch = Batch()
-    batch.date_us = 0
+    batch.date_us, batch.is_date_doubtful = 0, False
     try:
         if mark == legacy.BATCH_MARK:
             batch += legacy.decode_batch(payload)
@@ -259,7 +265,8 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
             read = BytesIO(decompress_block(read(), size)).read
         # Reads past the end return too little, but then the end mark is missing too.
         while (head := read(_SECTION.size)) != _END:
-            if head == _DATE_HEAD:
+            if head in _DATE_HEADS:
+                batch.is_date_doubtful = head == _DOUBTFUL_DATE_HEAD
                 (date_us,) = _DATE_US.unpack(read(8))
                 batch.date_us = date_us if date_us < DATE_US_MAX else DATE_US_MAX  # noqa: FURB136  # `min` is slow.
                 continue

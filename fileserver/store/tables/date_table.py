@@ -3,6 +3,9 @@
 Both normally advance together, so their difference, the *offset*, stays the same. The date *leaps* if the offset grows.
 Either the whole cluster was down, or wall clocks were behind before the leap, or they are ahead after it. The store
 can't tell which, so lifecycle rules allow for all three.
+
+Dates are normally behind for two hours at most. But while the voters' clocks have no majority, dates are *doubtful*,
+and can be behind for any length of time: a clock that stood still during an outage looks like the right one.
 """
 
 from __future__ import annotations
@@ -31,6 +34,8 @@ class Leap(NamedTuple):
     size_us: int
     previous_date_us: int
     """The date of the change before it."""
+    doubted_from_us: int
+    """The earliest date that may have been behind."""
 
 
 @attrs.define(eq=False)
@@ -40,9 +45,11 @@ class DateTable:
     clock_us: int = 0
     date_us: int = 0
     """As it was proposed, even if an earlier change has a later date; 0 if there was no such batch."""
+    doubtful_since_us: int = 0
+    """The first date since the last one that wasn't doubtful; 0 if there is none."""
     leaps: list[Leap] = attrs.Factory(list)
 
-    def date_batch(self, clock_us: int, proposed_us: int, previous_us: int) -> int:
+    def date_batch(self, clock_us: int, proposed_us: int, previous_us: int, *, is_doubtful: bool = False) -> int:
         """Return the date of a batch or an expiry. ``proposed_us`` is 0 if it has none of its own.
 
         The date is never before the previous one, unless that is from an earlier release, which believed any clock.
@@ -53,9 +60,11 @@ class DateTable:
         if 0 < expected_us < proposed_us - TOLERANCE_US:
             if len(self.leaps) >= LEAPS_MAX:
                 self.leaps.remove(min(self.leaps, key=lambda leap: leap.size_us))
-            self.leaps.append(Leap(clock_us, proposed_us, proposed_us - expected_us, previous_us))
+            doubted_from_us = max((self.doubtful_since_us or previous_us) - _DOUBTED_US, 0)
+            self.leaps.append(Leap(clock_us, proposed_us, proposed_us - expected_us, previous_us, doubted_from_us))
         date_us = previous_us if self.date_us and previous_us > proposed_us else proposed_us
         self.clock_us, self.date_us = clock_us, proposed_us
+        self.doubtful_since_us = (self.doubtful_since_us or date_us) if is_doubtful else 0
         return date_us
 
     def passed_us(self, clock_us: int) -> int:
@@ -67,17 +76,19 @@ class DateTable:
     def at_latest_us(self, date_us: int) -> int:
         """Return when a change with this date was made if the clocks were behind before each leap."""
         for leap in self.leaps:
-            if leap.previous_date_us - _DOUBTED_US <= date_us <= leap.previous_date_us and date_us < leap.date_us:
+            if leap.doubted_from_us <= date_us <= leap.previous_date_us and date_us < leap.date_us:
                 date_us = min(date_us + leap.size_us, leap.date_us)
         return date_us
 
     def numbers(self) -> tuple[int, ...]:
         """Return the table for a snapshot; nothing before cluster version 4."""
-        return (self.clock_us, self.date_us, *chain.from_iterable(self.leaps)) if self.date_us else ()
+        head = self.clock_us, self.date_us, self.doubtful_since_us
+        return (*head, *chain.from_iterable(self.leaps)) if self.date_us else ()
 
     @classmethod
     def from_numbers(cls, numbers: Sequence[int]) -> DateTable:
         """Read what `numbers` returned. Raises TypeError and ValueError."""
-        clock_us, date_us, *rest = numbers or (0, 0)
+        clock_us, date_us, doubtful_since_us, *rest = numbers or (0, 0, 0)
         width = len(Leap._fields)
-        return cls(clock_us, date_us, [Leap(*rest[at : at + width]) for at in range(0, len(rest), width)])
+        leaps = [Leap(*rest[at : at + width]) for at in range(0, len(rest), width)]
+        return cls(clock_us, date_us, doubtful_since_us, leaps)

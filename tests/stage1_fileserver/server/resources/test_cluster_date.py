@@ -144,6 +144,47 @@ def test_after_an_outage_dates_are_right_at_once_and_rules_follow_within_an_hour
     assert server.store.lookup(b"b/old") is None
 
 
+@pytest.mark.parametrize("stale_us", [0, MINUTE_US, -MINUTE_US])
+def test_files_get_their_full_days_if_one_of_two_clocks_has_missed_an_outage(stale_us):
+    server = Server(0, (0, 0))
+    server.write(b"b/old")
+    server.run(DAY_US)
+    server.write(b"other")
+    server.others = stale_us - 40 * DAY_US, None
+    server.restart(down_us=40 * DAY_US)
+    for name in (b"b/first", b"b/second"):
+        assert server.write(name) < -39 * DAY_US
+        server.run(DAY_US)
+        server.write(b"other")
+        server.restart(down_us=MINUTE_US)
+    server.others = 0, 0
+    server.run(0)
+    assert server.write(b"other") == 0
+    server.restart()
+    server.run(27 * DAY_US)
+    assert [*server.store.table.names] == [b"b/first", b"b/second", b"other"]
+    server.run(4 * DAY_US)
+    assert [*server.store.table.names] == [b"other"]
+
+
+def test_doubts_that_the_voters_have_dispelled_delay_no_rule():
+    server = Server(0, (AHEAD_US, None))
+    server.write()
+    server.others = 0, 0
+    server.run(DAY_US)
+    server.write(b"other")
+    server.restart(down_us=40 * DAY_US)
+    server.write(b"other")
+    server.run(61 * MINUTE_US)
+    assert [*server.store.table.names] == [b"other"]
+
+
+def test_no_date_is_doubtful_while_the_previous_release_may_read_it():
+    server = Server(0, (AHEAD_US, None))
+    server.date.update(1, (1, 2, 3), all_report=False)
+    assert type(server.date.read_us()) is int
+
+
 def test_a_change_after_an_expiry_has_no_earlier_date():
     server = Server()
     server.apply(SetRule(b"", RuleState.KEEPING.value))
