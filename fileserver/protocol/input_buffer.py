@@ -73,6 +73,11 @@ class InputBuffer(ABC):
         return PIECE_BYTES * len(self._pieces) + self.unparsed_bytes
 
     @property
+    def needs_all_permissions(self) -> bool:
+        """Whether the content that is being read takes so long to parse that only an admin of all files may send it."""
+        return False
+
+    @property
     def discards_large_content(self) -> bool:
         """Whether large content is arriving for a request that has been refused."""
         return self._is_discarding and self._content_bytes > PIECE_BYTES

@@ -21,6 +21,7 @@ from fileserver.model.commands import (
     Copy,
     CopyPart,
     CopyVersion,
+    EndImport,
     ImportFile,
     ImportVersion,
     Patch,
@@ -119,6 +120,11 @@ class RequestParser(InputBuffer):
         if self._rule is None or self._fault or self._content_bytes > PIECE_BYTES:
             return "lines and contents must end in CRLF or LF"
         return byte_counts.why_incomplete(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
+
+    @property
+    def needs_all_permissions(self) -> bool:
+        """Whether the settings of a backup are being read."""
+        return self._rule is not None and self._rule.kind is EndImport
 
     def announced(self) -> tuple[Request, int] | None:
         """Return the request whose large content is being read, as if that were empty, and the content's size.

@@ -176,6 +176,8 @@ class Conversation(Generic[RequestT]):
                 self.end_with(SIGN_IN_FIRST)
         elif self._service.access.must_sign_in(self):
             self.end_with(SIGN_IN_FIRST)
+        elif parser.needs_all_permissions and not self._service.access.rights(self).has_all:
+            self.end_with(self._service.access.deny(self, "import"))
         elif (announced := parser.announced()) and (sink := self._sink_for(*announced)):
             parser.divert(sink)
         elif not self.input.collect(received_bytes):

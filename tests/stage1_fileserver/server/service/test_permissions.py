@@ -358,6 +358,15 @@ def test_strangers_get_little_memory(root: Client) -> None:
     assert stranger.conversation.output.is_closed
 
 
+def test_only_an_admin_can_make_the_server_parse_the_settings_of_a_large_backup(anna: Client, root: Client) -> None:
+    settings = b"x" * 2 * PIECE_BYTES
+    line = b"import-end backup %d\r\n" % len(settings)
+    anna.streams(line + settings[:-1])
+    assert anna.takes_all() == DENIED
+    root.streams(line + settings + b"\r\n")
+    assert b"these aren't the users and quotas of a backup" in root.takes_all()
+
+
 def test_signing_in_together_with_a_large_file(root: Client) -> None:
     client = Client(root.server)
     content = b"x" * 3 * PIECE_BYTES
