@@ -46,7 +46,7 @@ from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST,
 from fileserver.model.files import File
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, Rights
 from fileserver.model.values import replace
-from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE
+from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, VERSION_4
 from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
@@ -134,7 +134,7 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
         result = refused.error
     if state.meter.new_bytes and state.meter.is_enforced and isinstance(result, _RESULTS):
         state.meter.total_bytes += state.meter.new_bytes
-    if once is not None and _is_final(result, rights):
+    if once is not None and _is_final(result, rights, state.cluster_version):
         state.clients.record(
             client, once.number, result.version if isinstance(result, File) else result, state.clock_us
         )
@@ -193,7 +193,7 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
     return state.version
 
 
-def _is_final(result: Result, rights: Rights) -> bool:
+def _is_final(result: Result, rights: Rights, cluster_version: int) -> bool:
     """Return whether to remember a result, rather than let the client send its request again.
 
     A denial is final, because a delayed copy of the request must not succeed once the client has permission. But
@@ -202,4 +202,6 @@ def _is_final(result: Result, rights: Rights) -> bool:
     if isinstance(result, int):
         return True
     error = result.error if isinstance(result, Aborted) else result
-    return rights != NO_RIGHTS if error == DENIED else error not in (STAGING_LOST, IMPORTING, OVERLOADED)
+    if rights == NO_RIGHTS and (error == DENIED or cluster_version >= VERSION_4):
+        return False
+    return error not in (STAGING_LOST, IMPORTING, OVERLOADED)

@@ -350,6 +350,15 @@ def test_a_wrong_token_is_answered_late_and_leaves_the_connection_as_it_was(anna
     assert ask(client, b"auth anna token-of-anna\r\nread conf/a") == OK + b"CONTENTS 2 1 0\r\nx\r\n"
 
 
+@pytest.mark.parametrize(("cluster_version", "remembered"), [(3, 1), (4, 0)])
+def test_a_malformed_change_of_a_stranger_is_not_remembered(cluster_version: int, remembered: int) -> None:
+    root = Client(Server(cluster_version=cluster_version))
+    for request in user(b"add-user", b"root", b"admin"), b"auth root token-of-root", b"remove-user anyone":
+        assert ask(root, request) == OK
+    assert ask(Client(root.server), b"once c 1 add-user eve 1\r\nx\r\n").startswith(b"ERR_CMD_ERR")
+    assert len(root.backend.store.clients) == remembered
+
+
 def test_strangers_get_little_memory(root: Client) -> None:
     stranger = Client(root.server)
     stranger.sends(b"write x 1000000\r\n" + b"x" * PIECE_BYTES)
