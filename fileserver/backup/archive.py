@@ -21,13 +21,16 @@ import io
 from hashlib import sha256
 from typing import Any, BinaryIO, Final
 
+from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX
+
 _FIRST_WORDS: Final = b"quintet backup "
 _FORMAT_1: Final = _FIRST_WORDS + b"1\n"
 _FORMAT_2: Final = _FIRST_WORDS + b"2\n"
 _FORMAT_3: Final = _FIRST_WORDS + b"3\n"
 _FORMAT_4: Final = _FIRST_WORDS + b"4\n"
 _BLOCK_BYTES: Final = 1024 * 1024
-_BLOCK_BYTES_MAX: Final = 4 * 1024 * 1024
+_BLOCK_BYTES_MAX: Final = ALL_SETTINGS_BYTES_MAX + _BLOCK_BYTES
+"""Earlier releases wrote all settings into one block, although they can read only blocks of 4 MiB."""
 _SIZE_BYTES: Final = 4
 
 
@@ -50,11 +53,12 @@ class ArchiveWriter:
         )
 
     def write(self, data: bytes) -> None:
-        """Add data to the current block."""
-        self._pieces.append(data)
-        self._size_bytes += len(data)
-        if self._size_bytes >= _BLOCK_BYTES:
-            self._end_block()
+        """Add data of any size."""
+        for start in range(0, len(data), _BLOCK_BYTES):
+            self._pieces.append(piece := data[start : start + _BLOCK_BYTES])
+            self._size_bytes += len(piece)
+            if self._size_bytes >= _BLOCK_BYTES:
+                self._end_block()
 
     def finish(self) -> None:
         """Write what is left, and the empty block at the end."""

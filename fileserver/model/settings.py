@@ -29,6 +29,8 @@ from fileserver.model.users import (
 )
 from fileserver.model.values import frozen
 
+ALL_SETTINGS_BYTES_MAX: Final = 64 << 20
+"""What a restore accepts."""
 _OLD_WORDS: Final = (b"old-token", b"old-key")
 _LEFT_US_MAX: Final = 10**18
 _NO_SETTING: Final = REQUESTS + b" 0"

@@ -18,7 +18,7 @@ from fileserver.model.files import with_flags
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.s3.puts import put_of
-from fileserver.model.settings import why_not_storable
+from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX, why_not_storable
 from fileserver.model.users import KEY_BYTES_MAX, OLD_SECRET_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.model.values import declared_fields
 from fileserver.protocol import requests
@@ -69,8 +69,6 @@ FLAGS_PREFIX: Final = ("flags", "<flags>")
 TLS_HANDSHAKE: Final = b"\x16\x03"
 """What a client sends first if it expects TLS, for example because of https in a URL."""
 _JOIN_BYTES_MAX: Final = 4096
-_ALL_SETTINGS_BYTES_MAX: Final = 16 << 20
-"""The users and quotas of a backup: enough for 100,000 users."""
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 _may_announce_content: Final = re.compile(rb"[^A-Za-z\x80-\xff]*[0-9]|noreply").fullmatch
 """Whether content may follow a line that ends in this word: a number, or what memcached's clients add to one."""
@@ -352,7 +350,7 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("import-file <name> <version> <numbytes> [<exptime>]", commands.ImportFile,
          name=NAME, version=VERSION, content=NUMBYTES, exptime=EXPTIME, flags=True),
     Rule("import-end <backup> <numbytes>", commands.EndImport,
-         name=NAME, content=NUMBYTES, content_bytes_max=_ALL_SETTINGS_BYTES_MAX),
+         name=NAME, content=NUMBYTES, content_bytes_max=ALL_SETTINGS_BYTES_MAX),
     Rule("note-backup", commands.NoteBackup, once=True),
     Rule("add-user <name> <numbytes>", commands.SetUser,
          name=CLIENT, content=NUMBYTES, fixed={"exists": False}, content_bytes_max=SETTINGS_BYTES_MAX, once=True),

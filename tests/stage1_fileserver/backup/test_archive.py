@@ -66,3 +66,18 @@ def test_errors_say_what_is_wrong_and_where(file: bytes, why: str) -> None:
     with pytest.raises(BadBackup) as caught:
         read(file)
     assert str(caught.value) == why
+
+
+def test_large_settings_are_cut_into_blocks_that_every_release_can_read() -> None:
+    settings = bytes(5 << 20)
+    backup = archive(settings, len(settings))
+    assert int.from_bytes(backup[17:21]) <= 4 << 20
+    assert read(backup) == settings
+
+
+def test_large_settings_that_an_earlier_release_has_written_as_one_block() -> None:
+    settings, backup = bytes(5 << 20), b"quintet backup 3\n"
+    for block in settings, b"":
+        backup += len(block).to_bytes(4) + block
+        backup += hashlib.sha256(backup).digest()
+    assert read(backup) == settings
