@@ -56,6 +56,7 @@ class Reason(Enum):
     IMPORTING = "a backup is being restored; if that was interrupted, restore it again"
     BAD_RULE = "a limit or the state of this rule is out of range, or its prefix contains white space"
     TOO_MANY_RULES = "a cluster can have {} rules of this kind: use shorter prefixes, which cover more files"
+    SETTINGS_FULL = "the {} take so much space that only an admin of all files can set more: remove some"
     BAD_LIFECYCLE = "these aren't valid lifecycle rules, or the prefix isn't that of a bucket"
     BAD_BUCKET_SETTINGS = "these aren't valid settings, or they are too large, or the prefix isn't that of their bucket"
     TOO_MANY_BUCKET_SETTINGS = "the settings of all buckets can have {} bytes together: remove those of unused buckets"

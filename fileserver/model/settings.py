@@ -30,7 +30,15 @@ from fileserver.model.users import (
 from fileserver.model.values import frozen
 
 ALL_SETTINGS_BYTES_MAX: Final = 64 << 20
-"""What a restore accepts."""
+"""What a restore accepts. Only an admin of all files can bring about more.
+
+The settings of buckets take up to 8 MiB, the gaps of files 25 MiB, and the numbers in rules and their gaps 12 MiB. The
+rest has the two limits below.
+"""
+USERS_BYTES_MAX: Final = 4 << 20
+"""Once all users take more, admins of folders can only remove users and keys."""
+RULE_TEXT_BYTES_MAX: Final = 1 << 20
+"""The same for the text in the rules of either kind. Each gap of a rule repeats its prefix."""
 _OLD_WORDS: Final = (b"old-token", b"old-key")
 _LEFT_US_MAX: Final = 10**18
 _NO_SETTING: Final = REQUESTS + b" 0"

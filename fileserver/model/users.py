@@ -62,6 +62,8 @@ OLD_SECRETS_MAX: Final = 4
 SETTINGS_BYTES_MAX: Final = 64 * 1024
 _REQUESTS_MAX: Final = 10**9
 _NUMBER_BYTES_MAX: Final = 10
+_LINE_BYTES: Final = 32
+"""The words and numbers in a line of a backup."""
 _EVERYTHING: Final = b""
 
 Permission: TypeAlias = tuple[bytes, Name]
@@ -215,6 +217,13 @@ class User:
         if self.token:
             lines.append(b"%b %b" % (TOKEN, self.token))
         return b"\n".join(lines)
+
+    @property
+    def size_bytes(self) -> int:
+        """At least the size of the user's lines in a backup."""
+        values = self.token, self.key, *(each.secret for each in self.old_secrets)
+        values += tuple(prefix for _, prefix in self.permissions)
+        return sum(map(len, values)) + len(values) * (len(self.name) + _LINE_BYTES)
 
     @property
     def salt(self) -> bytes:

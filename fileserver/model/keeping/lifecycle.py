@@ -7,7 +7,7 @@ due by their dates, because S3 announces the date of an expiry. Versions and tom
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from fileserver.model.contents import PIECE_BYTES
@@ -97,6 +97,12 @@ def encode_lifecycle(rules: Iterable[LifecycleRule]) -> bytes:
     defaults = LifecycleRule._field_defaults
     objects = ({key: it for key, it in rule._asdict().items() if it != defaults.get(key)} for rule in rules)
     return "".join(json.dumps(each, separators=(",", ":")) + "\n" for each in objects).encode()
+
+
+def text_bytes(lifecycles: Mapping[Name, Sequence[LifecycleRule]]) -> int:
+    """Return how much the buckets and the texts of their rules take in a backup. This is far faster than encoding."""
+    texts = "".join([rule.id + rule.prefix + rule.spelling for rules in lifecycles.values() for rule in rules])
+    return len(json.dumps(texts)) + sum(len(bucket) * len(rules) for bucket, rules in lifecycles.items())
 
 
 def parse_lifecycle(lines: bytes) -> tuple[LifecycleRule, ...]:

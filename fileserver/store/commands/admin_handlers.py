@@ -21,7 +21,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import size_of
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name, Origin, deadline_after, unfold_origin
-from fileserver.model.settings import ClusterSettings
+from fileserver.model.settings import USERS_BYTES_MAX, ClusterSettings
 from fileserver.model.users import ANYONE, has_new_settings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4
 from fileserver.store.commands.changes import Changes, Role
@@ -46,6 +46,11 @@ def _state_for_user(name: Name, changes: Changes) -> State:
     return state
 
 
+def _require_room_for_users(state: State, changes: Changes) -> None:
+    if state.users.size_bytes > USERS_BYTES_MAX and changes.has_limited_settings:
+        raise Refused(Invalid(Reason.SETTINGS_FULL, ("users",)))
+
+
 def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
     """Add, change or remove a user. The table checks the permissions."""
     state = _state_for_user(command.name, changes)
@@ -54,6 +59,7 @@ def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
         state.meter.charge(_STEPS_PER_PERMISSION * text.count(b"\n"))
         if state.cluster_version < VERSION_4 and has_new_settings(text):
             raise Refused(Invalid(Reason.BAD_USER))
+        _require_room_for_users(state, changes)
         state.users.set(changes.rights, command.name, text, exists=command.exists)
     else:
         state.users.remove(changes.rights, command.name)
@@ -62,8 +68,10 @@ def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
 
 def set_key(command: SetKey | AddKey, changes: Changes) -> None:
     """Set or remove a user's key."""
-    users, key = _state_for_user(command.name, changes).users, parameters(command.content)
-    users.set_key(changes.rights, command.name, key, replaces=isinstance(command, SetKey))
+    state, key = _state_for_user(command.name, changes), parameters(command.content)
+    if key:
+        _require_room_for_users(state, changes)
+    state.users.set_key(changes.rights, command.name, key, replaces=isinstance(command, SetKey))
 
 
 def replace_secret(command: ReplaceSecret, changes: Changes) -> None:
@@ -71,6 +79,7 @@ def replace_secret(command: ReplaceSecret, changes: Changes) -> None:
     state = _state_for_user(command.name, changes)
     deadline_us = deadline_after(max(command.keep_seconds, 0), state.clock_us)
     secret = parameters(command.content)
+    _require_room_for_users(state, changes)
     state.users.replace_secret(changes.rights, command.name, secret, deadline_us, is_key=command.is_key)
 
 

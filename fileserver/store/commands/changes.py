@@ -524,6 +524,11 @@ class Changes:
         return self._state
 
     @property
+    def has_limited_settings(self) -> bool:
+        """Whether the author administers only some folders, and so mustn't make backups too large to restore."""
+        return bool(self.rights.admin) and not self.rights.has_all and self._state.cluster_version >= VERSION_4
+
+    @property
     def user(self) -> Name:
         """The user that the author has signed in as; empty if none."""
         return self.client if self._state.users.by_name else b""

@@ -150,12 +150,9 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.ForgetDeleted():
             changes.state_as(Role.ANYONE).history.forget_deleted(command.first_version, command.last_version)
         case commands.SetRule():
-            # A restore sets its rules first, so that files which expire meanwhile are kept.
-            kept_handlers.set_rule(
-                command, changes.state_as(Role.OPERATOR if changes.rights.has_all else Role.ADMIN, command.name)
-            )
+            kept_handlers.set_rule(command, changes)
         case commands.SetLifecycle():
-            kept_handlers.set_lifecycle(command, changes.state_as(Role.ADMIN, command.name))
+            kept_handlers.set_lifecycle(command, changes)
         case commands.Revert():
             deadline_us = current.deadline_us if (current := changes.open(command.name)) else 0
             file = require_version(changes.read_version(command.name, command.version), ANY_VERSION)

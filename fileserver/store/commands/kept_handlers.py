@@ -21,8 +21,9 @@ from fileserver.model.commands import (
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name, Origin, unfold_origin
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
-from fileserver.model.keeping.lifecycle import parse_lifecycle
+from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
 from fileserver.model.s3.buckets import is_bucket
+from fileserver.model.settings import RULE_TEXT_BYTES_MAX
 from fileserver.model.versions import VERSION_4
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.commit import DELETE, WRITE, Commit, Effect, Source
@@ -64,8 +65,10 @@ def _has_white_space(prefix: Name) -> bool:
     return b"".join(prefix.split()) != prefix
 
 
-def set_rule(command: SetRule, state: State) -> None:
+def set_rule(command: SetRule, changes: Changes) -> None:
     """Add, change or end a rule."""
+    # A restore sets its rules first, so that files which expire meanwhile are kept.
+    state = changes.state_as(Role.OPERATOR if changes.rights.has_all else Role.ADMIN, command.name)
     rules, limits = state.kept.rules.by_prefix, (command.age_us, command.versions)
     is_in_range = command.state in _STATES and all(SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
     if not is_in_range or _has_white_space(command.name):
@@ -77,6 +80,8 @@ def set_rule(command: SetRule, state: State) -> None:
         old = KeepRule(command.name, old.state)  # Nobody expects the limits of an ended rule to come back.
     if command.name not in rules and len(rules) >= RULES_MAX:
         raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
+    if command.name not in rules and changes.has_limited_settings and sum(map(len, rules)) > RULE_TEXT_BYTES_MAX:
+        raise Refused(Invalid(Reason.SETTINGS_FULL, ("rules",)))
     age_us = old.age_us if command.age_us == SAME_LIMIT else command.age_us
     versions = old.versions if command.versions == SAME_LIMIT else command.versions
     state.dated_clock_us = state.clock_us
@@ -84,8 +89,9 @@ def set_rule(command: SetRule, state: State) -> None:
     state.on_rules_changed()
 
 
-def set_lifecycle(command: SetLifecycle, state: State) -> None:
+def set_lifecycle(command: SetLifecycle, changes: Changes) -> None:
     """Replace a bucket's lifecycle rules."""
+    state = changes.state_as(Role.ADMIN, command.name)
     bucket, lifecycles = command.name, state.kept.rules.lifecycles
     if not is_bucket(bucket):
         raise Refused(Invalid(Reason.BAD_LIFECYCLE))
@@ -95,6 +101,8 @@ def set_lifecycle(command: SetLifecycle, state: State) -> None:
         raise Refused(Invalid(Reason.BAD_LIFECYCLE)) from error
     if sum(map(len, lifecycles.values())) - len(lifecycles.get(bucket, ())) + len(rules) > RULES_MAX:
         raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
+    if rules and changes.has_limited_settings and text_bytes({**lifecycles, bucket: rules}) > RULE_TEXT_BYTES_MAX:
+        raise Refused(Invalid(Reason.SETTINGS_FULL, ("lifecycle rules",)))
     lifecycles[bucket] = rules
     if not rules:
         del lifecycles[bucket]

@@ -65,6 +65,8 @@ class UserTable:
     digest: int = 0
     next_deadline_us: int | None = None
     """No old secret ends earlier. This may be the deadline of one that has been removed."""
+    size_bytes: int = 0
+    """The sum over all users."""
     _rights: dict[Name, Rights] = attrs.field(factory=dict, init=False)
     """A cache."""
     _admins: dict[Name, None] = attrs.field(factory=dict)
@@ -176,13 +178,15 @@ class UserTable:
         if not name:
             if not rights.has_all:
                 raise Refused(DENIED)
-            self.by_name, self._admins, self.digest = {}, {}, 0
+            self.by_name, self._admins, self.digest, self.size_bytes = {}, {}, 0, 0
             self._rights.clear()
             return
         self._to_change(rights, name)
         if not self._has_admin_with(name, None):
             raise Refused(Invalid(Reason.NO_ADMIN))
-        self.digest -= self.by_name.pop(name).fingerprint
+        removed = self.by_name.pop(name)
+        self.digest -= removed.fingerprint
+        self.size_bytes -= removed.size_bytes
         self._forget(name)
 
     def replace_all(self, backup: ClusterSettings, clock_us: int) -> None:
@@ -201,7 +205,7 @@ class UserTable:
         if not new._has_admin_with(b"", None):
             raise Refused(Invalid(Reason.NO_ADMIN))
         self.by_name, self.last_credential, self.digest = new.by_name, new.last_credential, new.digest
-        self.next_deadline_us, self._admins = new.next_deadline_us, new._admins
+        self.next_deadline_us, self.size_bytes, self._admins = new.next_deadline_us, new.size_bytes, new._admins
         self._rights.clear()
 
     def _restore_old_secrets(self, name: Name, saved: Sequence[OldSecret], clock_us: int) -> None:
@@ -228,6 +232,7 @@ class UserTable:
     def _put(self, user: User) -> None:
         old = self.by_name.get(user.name)
         self.digest += user.fingerprint - (0 if old is None else old.fingerprint)
+        self.size_bytes += user.size_bytes - (0 if old is None else old.size_bytes)
         self.by_name[user.name] = user
         self._forget(user.name)
         if _is_admin(user):
@@ -246,9 +251,7 @@ class UserTable:
 
     def copy(self) -> UserTable:
         """Return a copy."""
-        return UserTable(
-            self.by_name.copy(), self.last_credential, self.digest, self.next_deadline_us, self._admins.copy()
-        )
+        return attrs.evolve(self, by_name=self.by_name.copy(), admins=self._admins.copy())
 
     def load(
         self,
