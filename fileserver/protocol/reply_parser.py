@@ -507,4 +507,6 @@ _UNKNOWN: Final = _Form(b"(file|prefix) <prefix>")
 _CLAIM: Final = _Form(b"<word> <n> <prefix>")
 _QUOTA: Final = _Form(b"<n> <n> <n> <n> <prefix>")
 _LEVEL: Final = b"|".join(LEVELS + BACKUP_LEVELS)
-_SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|salt <word>|%b)" % (_LEVEL, REQUESTS, TOKEN, NO_SETTINGS))
+_SETTING: Final = _Form(
+    b"<word> (?:(%b)[ <prefix>]|%b <n>|(%b)|salt <word>|%b)" % (_LEVEL, REQUESTS, TOKEN, NO_SETTINGS)
+)

@@ -11,9 +11,9 @@ import pytest
 from fileserver.client import Client, DeniedError
 from fileserver.client.session import run
 from fileserver.config import Address
-from fileserver.model.commands import Proposal, SetBucket
+from fileserver.model.commands import Proposal, SetBucket, SetUser
 from fileserver.model.s3.buckets import BucketSettings
-from tests.support.programs import Run, invoke, one_line
+from tests.support.programs import Run, invoke, on_terminal, one_line
 from tests.support.standalone import standalone_server
 
 
@@ -70,6 +70,13 @@ def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
     assert fs_as("anna", new, "read", "conf/app").returncode == 2
     assert fs_as("root", root, "users", "remove", "anna").returncode == 0
     assert fs_as("anna", new, "read", "secret").returncode == 2
+
+
+def test_odd_users_neither_break_nor_disguise_the_list(fs_as: Run, root: str, alone: Address) -> None:
+    with Client([alone], auth=("root", root)) as client:
+        run(client.session.call(Proposal((SetUser("a\u202eb".encode(), b"read " + b"x" * 5000, exists=False),))))
+    assert b"x" * 5000 in fs_as("root", root, "users").stdout
+    assert b"a\\u202eb read xxx" in on_terminal(80, "fs", "--servers", str(alone), "--user", "root", "users").stdout
 
 
 def test_anyone_can_come_back_and_leaves_public_files(fs: Run, fs_as: Run, root: str, alone: Address) -> None:

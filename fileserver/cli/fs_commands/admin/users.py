@@ -19,7 +19,7 @@ from fileserver.cli.fs_commands.connection import administrator, client_options,
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.fs_commands.stored_login import note_token
-from fileserver.cli.terminal import is_terminal, visible
+from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.arguments import encode_prefix
@@ -141,13 +141,14 @@ def _list_users(client: Client, as_json: bool) -> None:
             print_json(**row)
         return
     for user in found:
+        name = one_line(user.name, sys.stdout)
         for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
             for prefix in prefixes:
-                print(user.name, level, shown_prefix(prefix))
+                print(name, level, shown_prefix(prefix))
         if user.backup:
-            print(user.name, "backup-keys" if user.backup_keys else "backup")
+            print(name, "backup-keys" if user.backup_keys else "backup")
         if user.requests_per_second:
-            print(user.name, "requests", user.requests_per_second)
+            print(name, "requests", user.requests_per_second)
     for level, prefix in public:
         print(_ANYONE.name, level, shown_prefix(prefix))
 
