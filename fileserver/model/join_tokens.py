@@ -3,8 +3,9 @@
 A token has the addresses of the servers, the beginning of the authority's fingerprint, and a *ticket*. The new machine
 only shows the ticket to a server whose certificate is from that authority.
 
-A ticket has its expiry and the number of revocations so far, signed with a secret that all servers derive from the
-authority's key. So no server stores tickets, and any of them can check one. Revoking raises the replicated number.
+A ticket has its expiry, its maker and the number of revocations so far, signed with a secret that all servers derive
+from the authority's key. So no server stores tickets, and any of them can check one. Revoking raises the replicated
+number. A ticket gives access to all files, so it also ends when its maker's credential no longer does.
 """
 
 from __future__ import annotations
@@ -17,14 +18,21 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from fileserver.config.addresses import Address, parse_hosts
+from fileserver.model.users import BY_SERVER, OPERATOR, Author
 
 VALID_SECONDS: Final = 3600
 VALID_SECONDS_MAX: Final = 7 * 86400
 _PREFIX: Final = "quintet1"
-_TERMS: Final = struct.Struct("!QI")
+_MAKER_BYTES: Final = 8
+_TERMS: Final = struct.Struct(f"!QI{_MAKER_BYTES}s")
 _SIGNATURE_BYTES: Final = 16
 _PIN_BYTES: Final = 16
 _CHECKSUM_BYTES: Final = 4
+
+
+def maker_of(author: Author) -> bytes:
+    """Return what a ticket says of the client that has made it."""
+    return sha256(b"%d %b" % (author.credential, author.name)).digest()[:_MAKER_BYTES]
 
 
 class Terms(NamedTuple):
@@ -34,6 +42,7 @@ class Terms(NamedTuple):
     """In seconds since 1970."""
     revocations: int
     """How often the cluster's tickets had been revoked when this one was made."""
+    maker: bytes = maker_of(Author(OPERATOR, BY_SERVER))
 
     def signed(self, secret: bytes) -> bytes:
         """Return the ticket."""

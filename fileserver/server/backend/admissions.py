@@ -27,7 +27,8 @@ from fileserver.model.admin import Invite, Join
 from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, ReserveServerId
 from fileserver.model.errors import Busy, Denied, Error, Reason, invalid
-from fileserver.model.join_tokens import VALID_SECONDS_MAX, JoinToken, Terms, pin_of
+from fileserver.model.join_tokens import VALID_SECONDS_MAX, JoinToken, Terms, maker_of, pin_of
+from fileserver.model.users import Author
 from fileserver.server.backend.members import configuration_of, members_of, to_document
 from fileserver.server.backend.unavailability import redirect_to_leader
 from fileserver.server.certificates.authority import Authority, own_files
@@ -88,12 +89,12 @@ class AdmissionDesk:
         """The id of each admitted machine, or why it hasn't been admitted."""
         self._queue, self._arrivals = trio.open_memory_channel[_Applicant](math.inf)
 
-    def answer(self, request: Invite | Join) -> Status | Error:
+    def answer(self, request: Invite | Join, author: Author) -> Status | Error:
         """Answer a request. The store is recent, and the caller of `Invite` has all permissions."""
         try:
             authority = Authority.of(self._config, self._node.raft.server_id)
             if isinstance(request, Invite):
-                return self._invite(authority, request.seconds)
+                return self._invite(authority, request.seconds, author)
             if why := self._why_invalid(authority, request.ticket):
                 return Denied(Reason.OTHER, (f"{why}: get a new one with members invite",))
             return self._admit(authority, _Applicant.parse(request.document))
@@ -103,10 +104,10 @@ class AdmissionDesk:
             _log.error("no server can join through this one", extra={"why": error.why})
             return invalid(f"server {self._node.raft.server_id} can't use the authority's key; its log says why")
 
-    def _invite(self, authority: Authority, seconds: int) -> Status:
+    def _invite(self, authority: Authority, seconds: int, author: Author) -> Status:
         if not 0 < seconds <= VALID_SECONDS_MAX:
             raise _RefusedError("a join token has to be valid for between a second and 7 days")
-        terms = Terms(math.ceil(time.time()) + seconds, self._store.admissions.revocations)
+        terms = Terms(math.ceil(time.time()) + seconds, self._store.admissions.revocations, maker_of(author))
         servers = tuple(each.client for each in members_of(self._node.raft.configuration).values())
         return Status({"token": JoinToken(pin_of(authority.der), terms.signed(authority.secret), servers).text()})
 
@@ -118,6 +119,9 @@ class AdmissionDesk:
             return "the join token isn't one of this cluster"
         if terms.revocations != self._store.admissions.revocations:
             return "the join token was revoked"
+        users = self._store.users
+        if not (users.rights(None).has_all or terms.maker in map(maker_of, users.full_admins())):
+            return "the admin who made the join token was removed, or has another token or fewer permissions now"
         return "the join token has expired" if time.time() > terms.expires_at else None
 
     def _admit(self, authority: Authority, applicant: _Applicant) -> Status | Error:

@@ -75,7 +75,7 @@ from fileserver.model.queries import (
     Stat,
 )
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
-from fileserver.model.users import GET, LEVELS, User
+from fileserver.model.users import ANONYMOUS, GET, LEVELS, Author, User
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.activity import Activity
 from fileserver.server.service.backend import Backend
@@ -85,7 +85,7 @@ from fileserver.store.commands.lock_handlers import visible_claims
 from fileserver.store.queries.listings import find_version
 from fileserver.store.queries.past import Past
 
-Admit: TypeAlias = Callable[[Invite | Join], Status | Error]
+Admit: TypeAlias = Callable[[Invite | Join, Author], Status | Error]
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
 _is_reusable_salt: Final = re.compile(rb"[0-9a-z]{1,64}").fullmatch
@@ -423,7 +423,7 @@ class Reader:
             return self._access.deny(caller, "invite")
         if self._admit is None:
             return Invalid(Reason.NO_AUTHORITY)
-        answer = self._admit(request)
+        answer = self._admit(request, caller.author or ANONYMOUS)
         if isinstance(answer, Status):
             self._access.record(caller, "invitation made" if is_invitation else "server admitted")
         elif isinstance(answer, Denied):

@@ -16,7 +16,7 @@ Invariants
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import attrs
@@ -29,6 +29,7 @@ from fileserver.model.users import (
     ALL_RIGHTS,
     ANONYMOUS,
     ANYONE,
+    BY_CERTIFICATE,
     BY_SERVER,
     KEY_BYTES_MAX,
     NO_RIGHTS,
@@ -93,6 +94,14 @@ class UserTable:
             anyone = self.by_name.get(ANYONE, _NOBODY)
             rights = self._rights[key] = Rights.of((*anyone.permissions, *(user or _NOBODY).permissions))
         return rights
+
+    def full_admins(self) -> Iterator[Author]:
+        """Yield the operator, and each credential of the users who are admins of all files."""
+        yield Author(OPERATOR, BY_SERVER)
+        for user in map(self.by_name.__getitem__, self._admins):
+            old = (each.credential for each in user.old_secrets)
+            credentials = BY_CERTIFICATE, user.credential, user.key_credential, *old
+            yield from (Author(user.name, each) for each in credentials if each)
 
     def sign_in(self, name: Name, token: bytes) -> int:
         """Return the credential of a user with this token; 0 if there is none."""

@@ -131,7 +131,7 @@ def test_a_chosen_admin_token_has_to_be_strong(machine, tmp_path, token, status)
 
 
 def test_a_token_in_the_place_of_its_file_is_not_quoted(machine):
-    token = JoinToken(bytes(16), bytes(28), (Address.parse(machine.address),)).text()
+    token = JoinToken(bytes(16), bytes(36), (Address.parse(machine.address),)).text()
     why = one_line(machine.prepare("join", "--token-file", token))
     assert ("no such file" in why, token in why) == (True, False)
 
@@ -164,7 +164,7 @@ def test_no_server_starts_after_a_crash_until_init_has_run_again(site, machine):
 def test_an_interrupted_join_fails_and_leaves_nothing(machine, number):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(60)
-        token = JoinToken(bytes(16), bytes(28), (Address(*silent.getsockname()),)).text()
+        token = JoinToken(bytes(16), bytes(36), (Address(*silent.getsockname()),)).text()
         options = "--dir", str(machine.directory), "--host", "127.0.0.1", "--port", str(machine.port)
         # The tests may run as a background job, whose children ignore SIGINT.
         code = "import signal, fileserver.cli.__main__ as m; signal.signal(2, signal.default_int_handler); m.main()"

@@ -10,7 +10,7 @@ import pytest
 from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, ReplaceSecret, Result, SetKey, SetUser
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.settings import ClusterSettings, why_not_storable
-from fileserver.model.users import BY_SERVER, NO_RIGHTS, OLD_SECRETS_MAX, OPERATOR, Author, hash_token
+from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, OLD_SECRETS_MAX, OPERATOR, Author, hash_token
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.formats.snapshot_chunks import USERS, BadSnapshot
 from fileserver.store.store import Store
@@ -155,3 +155,13 @@ def test_damaged_old_secrets_are_refused(store: Store) -> None:
     next(chunk for chunk in chunks if chunk[0] == USERS)[2][-1][2] = "soon"
     with pytest.raises(BadSnapshot, match="old secret"):
         restored(map(cbor2.dumps, chunks))
+
+
+def test_the_credentials_of_full_admins(store: Store) -> None:
+    others = [AS_OPERATOR, Author(b"root", BY_CERTIFICATE)]
+    assert [*store.users.full_admins()] == others
+    run(store, SetUser(b"anna", b"admin ", exists=True))
+    rotate(store, b"b", 10)
+    annas = [each for each in store.users.full_admins() if each not in others]
+    assert len({*annas}) == 5  # A certificate, two tokens and two keys.
+    assert all(store.users.rights(each).has_all for each in annas)

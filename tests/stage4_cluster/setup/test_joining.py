@@ -6,11 +6,14 @@ import socket
 import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
-from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client import BadRequestError, Client, ClientError, DeniedError
+from fileserver.client.session import run
 from fileserver.config import Address, load_config
+from fileserver.model.admin import Invite
 from fileserver.model.join_tokens import JoinToken
 from fileserver.server.certificates.renewal import renew_if_due
 from tests.support.mounts import until
@@ -97,6 +100,28 @@ def test_tokens_that_are_not_valid(single):
     logs = audit_log(single) + (first.directory / "server-1/server.log").read_text()
     assert all(each in logs for each in ("invitation made", "invitations revoked", '"request": "join"'))
     assert not any(each in logs for each in (text, token.ticket.hex(), single.admin_token))
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        lambda users, name: users.remove(name),
+        lambda users, name: users.new_token(name),
+        lambda users, name: users.change(name, admin=["a/"]),
+    ],
+)
+def test_a_token_ends_with_the_admin_who_made_it(single, end):
+    first, name = single.machines[0], f"bob-{time.monotonic_ns()}"
+    with single.admin(first) as admin:
+        auth = name, admin.users.add(name, admin=[""])
+        with Client([first.address], tls=single.tls, auth=auth) as bob:
+            text = run(bob.session.call(Invite(60))).values["token"]
+        admin.users.new_token(name, keep_old_seconds=600)
+        assert "isn't a member" in refusal(single, text, "--replace", "9")  # The token has been accepted.
+        end(admin.users, name)
+        assert "the admin who made the join token was removed" in refusal(single, text)
+        with suppress(BadRequestError):
+            admin.users.remove(name)
 
 
 def test_a_server_of_another_cluster_gets_no_ticket(single):
