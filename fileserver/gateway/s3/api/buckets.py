@@ -52,6 +52,8 @@ from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings
 REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _BUCKETS_MAX: Final = 10_000
+_DATED_AT_ONCE: Final = 250
+"""The tasks that begin together share one turn of the gateway."""
 _is_bucket_name: Final = re.compile(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]").fullmatch
 
 
@@ -72,7 +74,9 @@ async def list_buckets(call: S3Call) -> Response:
         last, is_truncated = page.last, page.is_truncated
     if can_match:
         folders = sorted(folders + await _emptied_buckets(call, prefix, after, {*folders}))
-    dates = await asyncio.gather(*(_creation_date_us(call, name_of(each.encode())) for each in folders[:count]))
+    markers, dates = [name_of(each.encode()) for each in folders[:count]], list[int]()
+    for at in range(0, len(markers), _DATED_AT_ONCE):
+        dates += await asyncio.gather(*(_creation_date_us(call, each) for each in markers[at : at + _DATED_AT_ONCE]))
     buckets = (
         xml.element("Bucket", xml.field("Name", folder.removesuffix("/")), xml.field("CreationDate", xml_date(date_us)))
         for folder, date_us in zip(folders, dates, strict=False)
