@@ -72,14 +72,16 @@ async def compare(
     query, folder = ListFiles(prefix, with_details=True), path_of(prefix[: prefix.rfind(b"/") + 1])
     new = dict(files_in(await session.call(query)))
     old = dict(await list_known(session, query, version))
-    names = sorted(old.keys() | new.keys())
+    # Usually few of the files have changed, and the gateway answers nobody while it goes through the names.
+    changed = [name for name, file in old.items() if name not in new or new[name].version != file.version]
+    names = sorted((*changed, *(new.keys() - old.keys())))
 
     def relative(name: Name) -> bytes:
         return path_of(name)[len(folder) :]
 
     async def list_paths() -> set[bytes]:
         unknown = await check_known(session, prefix, version, skips=True)
-        return {*map(relative, (*names, *unknown.names))}
+        return {*map(relative, (*old, *new, *unknown.names))}
 
     meant = await corrected(exclusions, [folder], lambda path: folder in (path, path_of(path)), list_paths, warn)
     unknown = await check_known(
@@ -107,12 +109,10 @@ async def _was_absent(session: Caller, name: Name, version: int) -> bool:
 
 
 async def _is_same(session: Caller, difference: Difference) -> bool:
-    """Return whether a file is unchanged, or is small and has changed back. A stored checksum could be forged."""
+    """Return whether a file is small and has changed back. A stored checksum could be forged."""
     name, old, new = difference
     if old is None or new is None:
         return False
-    if old.version == new.version:
-        return True
     if old.attributes == new.attributes and old.size == new.size <= _COMPARED_BYTES_MAX:
         with suppress(NoSuchFileError):
             then, now = [expect(Contents, await session.call(each)) for each in (Read(name, old.version), Read(name))]
@@ -122,8 +122,11 @@ async def _is_same(session: Caller, difference: Difference) -> bool:
 
 def _refuse_clashes(old: Iterable[Name], new: Iterable[Name], differences: Sequence[Difference]) -> None:
     """Refuse to bring back a file or folder next to a namesake that is left alone."""
+    if all(each.new for each in differences):
+        return
     result = {*new} ^ {each.name for each in differences if not (each.old and each.new)}
-    if clashes := _clashes_in(result) - _clashes_in({*old}) - _clashes_in({*new}):
+    clashes = _clashes_in(result)
+    if clashes := clashes and clashes - _clashes_in({*old}) - _clashes_in({*new}):
         raise ClashError(
             f"{min(clashes).decode()} would be both a file and a folder, because the present one is excluded or "
             "unknown: first delete it, or exclude both"
