@@ -56,7 +56,7 @@ class BlockingDriver(SystemDriver):
             raise NoConnectionError(str(error.strerror or error)) from error
         if self._encryption is not None:
             connected = self._encryption.wrap(connected, server)
-            with self._encryption.handshake(connected, server):
+            with self._encryption.handshake(connected.close, server):
                 connected.do_handshake()
         return _Channel(connected, server, self._encryption)
 

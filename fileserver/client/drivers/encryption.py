@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final, TypeAlias
 
@@ -32,17 +32,17 @@ class Encryption:
                 self._files.renew()
         context = self._context or self._files
         assert context is not None, "there is one or the other"
-        with self.handshake(connected, server):
+        with self.handshake(connected.close, server):
             name = certified_name(server.host)
             return context.wrap_socket(connected, server_hostname=name, do_handshake_on_connect=False)
 
     @contextmanager
-    def handshake(self, connected: socket.socket, server: Address) -> Iterator[None]:
-        """Close the socket if the handshake in this context fails, and raise AttemptError instead of OSError."""
+    def handshake(self, close: Callable[[], None], server: Address) -> Iterator[None]:
+        """Close the connection if the handshake in this context fails, and raise AttemptError instead of OSError."""
         try:
             yield
         except BaseException as error:
-            connected.close()
+            close()
             if not isinstance(error, OSError):
                 raise
             if refusal := self.refusal(error, server):

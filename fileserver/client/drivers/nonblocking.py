@@ -86,7 +86,7 @@ class NonBlockingDriver(SystemDriver, ABC):
             return self._channel(connected, server, None)
         encrypted = self._encryption.wrap(connected, server)
         channel = self._channel(encrypted, server, self._encryption)
-        with self._encryption.handshake(encrypted, server):
+        with self._encryption.handshake(channel.close, server):  # The event loop has to forget the socket first.
             await channel.when_ready(encrypted.do_handshake, until - self.now())
         return channel
 
