@@ -215,7 +215,7 @@ def _explained(directory: Path) -> Iterator[None]:
     except KeyboardInterrupt:
         fail(f"interrupted while preparing {directory}: run this command again", EXIT_INTERRUPTED)
     except (SetupError, ConfigError, CertificateError, StorageError) as error:
-        fail(str(error).replace("members invite", as_typed("bin/fs members invite")))
+        fail(str(error))
     except PermissionError as error:
         fail(f"{explain(error)}; run this as root, or choose another --dir than {directory}")
     except OSError as error:
@@ -266,4 +266,5 @@ def _join_token(words: tuple[str, ...], file: str | None) -> JoinToken:
             raise ValueError(f"the join token is missing from the command line, --token-file and {TOKEN_VARIABLE}")
         return JoinToken.parse(text)
     except ValueError as error:
-        raise SetupError(f"{error}; copy the one that init printed, or get a new one with members invite") from error
+        advice = "copy the one that init printed, or get a new one with bin/fs members invite"
+        raise SetupError(f"{error}; {advice}") from error

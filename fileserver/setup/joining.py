@@ -112,7 +112,7 @@ def _verified(token: JoinToken) -> tuple[list[Address], ssl.SSLContext]:
     if not authorities:
         raise SetupError(
             f"no server of the token can be used ({'; '.join(map(str, answers.values()))}): "
-            "start it, let its port through the firewall, or get a new token with members invite"
+            "start it, let its port through the firewall, or get a new token with bin/fs members invite"
         )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=next(iter(authorities.values())))

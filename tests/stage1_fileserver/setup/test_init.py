@@ -136,6 +136,14 @@ def test_a_token_in_the_place_of_its_file_is_not_quoted(machine):
     assert ("no such file" in why, token in why) == (True, False)
 
 
+def test_errors_name_the_installed_program_and_leave_paths_alone(machine, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "argv", ["quintet-fileserver"])
+    assert one_line(machine.prepare("join", "quintet1")).endswith("get a new one with quintet-fs members invite")
+    (used := tmp_path / "members invite").mkdir()
+    (used / "notes").touch()
+    assert one_line(machine.prepare("init", "--dir", used)).startswith(f"{used} is in use")
+
+
 def test_options_before_the_command_are_not_ignored(machine, tmp_path):
     options = "--dir", machine.directory, "--host", "127.0.0.1", "--port", str(machine.port)
     done = invoke("fileserver", "--dir", tmp_path / "meant", "init", *options)

@@ -210,7 +210,7 @@ def test_a_bad_week(site):
     # The first machine loses its disk, and whatever has provisioned it runs again.
     first.kill()
     shutil.rmtree(first.directory)
-    assert "as a member of its cluster: use join" in one_line(first.prepare("init"))
+    assert "as a member of its cluster: get a token with bin/fs members invite" in one_line(first.prepare("init"))
     assert not first.directory.exists()
 
     assert fourth.prepare("join", site.invite(second), "--replace", "1").returncode == 0
