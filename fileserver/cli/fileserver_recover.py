@@ -52,6 +52,9 @@ def recover(
     are left, use the most up-to-date one: bin/fileserver check shows the last entry of each.
 
     Then start the server, and add others with bin/fs members add. They have to start with empty directories.
+
+    Exit status: 0 once the new cluster is made, even if the content of some files is missing; bin/fileserver check
+    exits with 1 in that case. 1 if the server's data can't be used or you don't confirm, and 2 for other refusals.
     """
     directories = directories_of(context, argument, option)
     if len(directories) > 1:
@@ -164,6 +167,6 @@ def _report_lost_content(contents: Contents) -> None:
     if lost:
         click.echo(
             "These paths can't be read until you write them again. To save them, copy the files with the same names "
-            "from another server's content/ before you start this one.",
+            "from another server's content/, as this server's user.",
             err=True,
         )
