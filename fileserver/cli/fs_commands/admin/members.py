@@ -297,4 +297,4 @@ def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> N
     for server_id in silent:
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id]['client']}: {command}", err=True)
-    click.echo('once all servers run 0.3.0 or later, set "new_cluster": false in every cluster.json', err=True)
+    click.echo('set "new_cluster": false in every cluster.json', err=True)
