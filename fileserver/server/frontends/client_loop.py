@@ -38,11 +38,10 @@ from fileserver.server.service.tally import RELAYED
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.polling import READABLE, WRITABLE
 from raftnode.eventloop.ticks import sleep_roughly
-from raftnode.network.tls.tls_socket import RECORD_BYTES_MAX, TlsSocket
+from raftnode.network.tls.tls_socket import TlsSocket
 
 RECEIVE_BYTES: Final = 64 * 1024
-PIECES_RECEIVED_AT_ONCE: Final = 4
-"""How often to receive large content from one client in a pass."""
+"""Large content is received in larger amounts, as far as its staging has room."""
 LINGER_SECONDS: Final = 2.0
 LAST_LINGER_SECONDS: Final = 0.1
 """How long to linger when the server stops: long enough for requests that were in flight."""
@@ -161,7 +160,7 @@ class ClientLoop:
         self._flush()
 
     def _receive(self, ready: list[tuple[int, int]]) -> list[tuple[SocketConnection, bytes]]:
-        """Return what has arrived on each socket, except for large content, which is passed on at once."""
+        """Return what has arrived on each socket."""
         connections, received = self._connections, []
         for fd, mask in ready:
             connection = connections.get(fd)
@@ -172,10 +171,9 @@ class ClientLoop:
                 if mask == WRITABLE:
                     continue
             conversation = connection.conversation
-            if conversation.input.staging is not None and self._receive_content(connection):
-                continue
+            staging = conversation.input.staging
             try:
-                data = connection.socket.recv(RECEIVE_BYTES)
+                data = connection.socket.recv(RECEIVE_BYTES if staging is None else staging.room_bytes)
             except BlockingIOError:
                 continue
             except OSError:
@@ -188,24 +186,6 @@ class ClientLoop:
             else:
                 received.append((connection, data))
         return received
-
-    def _receive_content(self, connection: SocketConnection) -> bool:
-        """Receive large content in whole pieces, which needn't be copied. Return False if nothing has come."""
-        conversation = connection.conversation
-        has_come = False
-        for _ in range(PIECES_RECEIVED_AT_ONCE):
-            if conversation.input.staging is None or (has_come and conversation.input.is_full):
-                break
-            try:  # TLS would yield nothing for less than a record.
-                data = connection.socket.recv(max(conversation.input.staging.missing_bytes, RECORD_BYTES_MAX))
-            except OSError:  # If the connection is broken, the next call will tell, too.
-                break
-            if not data:
-                break
-            has_come, connection.received_at = True, self._now
-            conversation.receive(data)
-        self._updated.append(connection.fd)
-        return has_come
 
     async def run_loop(self, backend_turn: Callable[[], None], backend_deadline_us: Callable[[], int]) -> None:
         """Run the event loop until cancelled. Each turn of the backend is followed by one of the service."""

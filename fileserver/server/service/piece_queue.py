@@ -73,11 +73,6 @@ class PieceQueue:
         self._chunks: list[bytes] = []  # The next piece. It waits here until it is known whether it is the last one.
         self._chunks_bytes = 0
 
-    @property
-    def missing_bytes(self) -> int:
-        """How much would complete a piece."""
-        return PIECE_BYTES - self._chunks_bytes % PIECE_BYTES
-
     def add_commands(self, commands: Sequence[Command], announced_bytes: int = 0) -> None:
         """Add the content of the commands that are new. The last command is about to get ``announced_bytes`` more."""
         for command in commands[len(self.sizes) :]:
@@ -96,7 +91,7 @@ class PieceQueue:
         while start < len(data):
             if self._chunks_bytes == PIECE_BYTES:
                 self._cut(is_last=False)
-            chunk = data[start : start + self.missing_bytes]
+            chunk = data[start : start + PIECE_BYTES - self._chunks_bytes]
             start += len(chunk)
             self._chunks_bytes += len(chunk)
             if self._chunks and len(self._chunks[-1]) < _SHORT_CHUNK_BYTES:
@@ -170,14 +165,17 @@ class PiecePipeline:
         """Return whether the unsealed pieces that wait here make a blob."""
         return bool(self.unsealed) and (self.unsealed[-1].is_last or self.unsealed_bytes >= blob_bytes)
 
-    def gather(self) -> int:
-        """Add the next piece to the next blob if it belongs there, and return its size; otherwise 0."""
-        if self.queue.pieces[0].command is None:
-            return 0
-        piece = self.queue.pieces.popleft()
-        self.unsealed.append(piece)
-        self.unsealed_bytes += len(piece.data)
-        return len(piece.data)
+    def gather(self, enough_bytes: int) -> int:
+        """Add the queued pieces that belong to the next blob, until they make ``enough_bytes``. Return their size."""
+        queued, size_bytes = self.queue.pieces, 0
+        while queued and queued[0].command is not None:
+            piece = queued.popleft()
+            self.unsealed.append(piece)
+            size_bytes += len(piece.data)
+            if piece.is_last or size_bytes >= enough_bytes:
+                break
+        self.unsealed_bytes += size_bytes
+        return size_bytes
 
     def promise(self, *, reserves: bool) -> Proposal:
         """Return the proposal for the blob of the unsealed pieces."""

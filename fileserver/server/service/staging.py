@@ -88,6 +88,11 @@ class Stagings:
         """How much each staging may leave unsealed now, and how much it may queue."""
         return max(self.memory.share_bytes(len(self.unfinished) or 1), PIECE_BYTES)
 
+    @property
+    def queued_pieces_max(self) -> int:
+        """How many pieces each staging may queue now."""
+        return min(PIECES_QUEUED_MAX, self.share_bytes // PIECE_BYTES)
+
     def end_travel(self, size_bytes: int) -> None:
         """Stop counting a blob, and let as many others go as there is room for."""
         self.travelling_bytes -= size_bytes
@@ -151,9 +156,9 @@ class Staging:
     # For the client
 
     @property
-    def missing_bytes(self) -> int:
-        """How much to `add` next so that it needn't be copied."""
-        return self._pieces.queue.missing_bytes
+    def room_bytes(self) -> int:
+        """How much to `add` next: as much as leaves the staging short of full, but at least one piece."""
+        return max(self._stagings.queued_pieces_max - len(self._pieces.queue.pieces) - 1, 1) * PIECE_BYTES
 
     @property
     def held_bytes(self) -> int:
@@ -216,7 +221,7 @@ class Staging:
     def _update(self) -> None:
         """Account for a change of the queue."""
         self._pieces.count_memory()
-        is_full = len(self._pieces.queue.pieces) >= min(PIECES_QUEUED_MAX, self._stagings.share_bytes // PIECE_BYTES)
+        is_full = len(self._pieces.queue.pieces) >= self._stagings.queued_pieces_max
         if is_full != self.is_full:
             self.is_full = is_full
             self._caller.note_back_pressure()
@@ -268,12 +273,12 @@ class Staging:
             self._propose(self._proposal)
         else:
             budget = scheduler.budget(account)
-            while self._can_stage and account.cost < budget:
-                account.cost += self._stage()
+            while account.cost < budget and self._can_stage:
+                account.cost += self._stage(budget - account.cost)
             scheduler.end_turn(account)
             self._update()
 
-    def _stage(self) -> int:
+    def _stage(self, budget: int) -> int:
         """Take the next step, and return its cost."""
         stagings, pieces = self._stagings, self._pieces
         if pieces.has_blob(self._blob_bytes):
@@ -285,7 +290,8 @@ class Staging:
             return BUDGET_MIN
         if self._phase is _Phase.RECEIVING and not pieces.unsealed:
             self._since_us = stagings.scheduler.now_us()
-        if size_bytes := pieces.gather():
+        unsealed_bytes_max = min(self._blob_bytes, stagings.share_bytes - pieces.travelling_bytes)
+        if size_bytes := pieces.gather(min(unsealed_bytes_max - pieces.unsealed_bytes, budget * BLOB_BYTES_PER_COST)):
             return size_bytes // BLOB_BYTES_PER_COST
         proposal, size_bytes = pieces.log_piece()
         stagings.pieces_in_flight += 1
