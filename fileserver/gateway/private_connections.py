@@ -14,6 +14,8 @@ from fileserver.host.introductions import send_introduction
 
 _TURNS_MAX: Final = 100
 """How long to wait for the channel. Uvloop sends what was written only at the end of a turn of its loop."""
+_SEND_BUFFER_BYTES: Final = 512 * 1024
+"""Linux doubles this, up to its limit. Then a piece of an upload takes one write, and wakes the server once."""
 
 
 async def connect_privately(
@@ -28,6 +30,7 @@ async def connect_privately(
     ours, theirs = socket.socketpair()
     try:
         with theirs:
+            ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_BYTES)
             send_introduction(ours, address, certified_user)
             socket.send_fds(channel, [b"\n"], [theirs.fileno()])
         return (await asyncio.get_running_loop().create_unix_connection(AsyncioChannel, sock=ours))[1]

@@ -283,8 +283,8 @@ class Connection(asyncio.Protocol):
             finally:
                 self._deadline = math.inf
                 self._body_us += int((monotonic() - began) * 1e6)
-        data = body.pieces.pop(0)
-        body.size_bytes -= len(data)
+        data = b"".join(body.pieces)  # A copy costs less than passing each piece through the API.
+        body.pieces, body.size_bytes = [], 0
         if not self._is_reading:
             self._parse()
         return data
