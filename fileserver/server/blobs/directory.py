@@ -30,6 +30,7 @@ class BlobDirectory:
         self.path: Final = server_directory / DIRECTORY_NAME
         self._filesystem: Final = filesystem
         self._health: Final = health
+        self._is_own_name_durable = False
 
     def path_of(self, blob_id: BlobId) -> Path:
         """Return where a blob's file is."""
@@ -105,6 +106,7 @@ class BlobDirectory:
         except FileExistsError:  # A crash has left it behind.
             self._filesystem.unlink(path)
         except FileNotFoundError:
+            self._is_own_name_durable = False
             self._filesystem.make_directory(self.path)
         return self._filesystem.open(path, OpenMode.CREATE)
 
@@ -118,7 +120,9 @@ class BlobDirectory:
         try:
             with suppress(FileNotFoundError):
                 self._filesystem.flush_directory(self.path)
-            self._filesystem.flush_directory(self.path.parent)
+            if not self._is_own_name_durable:  # Even a flush without changes waits for the disk.
+                self._filesystem.flush_directory(self.path.parent)
+                self._is_own_name_durable = True
         except OSError as error:
             if error.errno in TEMPORARY_ERRORS:
                 raise
