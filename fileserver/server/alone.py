@@ -133,7 +133,7 @@ class AloneBackend:
 
     submit_bulk = submit_slow = submit
 
-    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Keep the bytes in memory for as long as the store refers to them."""
         self.store.sealer.table.open(blob_id).blocks = dict(enumerate(blocks))
 

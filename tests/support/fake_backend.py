@@ -60,7 +60,7 @@ class ManualBackend:
     def submit_bulk(self, batch: ChangeBatch) -> None:
         self.bulk.append(batch)
 
-    def keep(self, blob_id, blocks) -> None:
+    def keep(self, blob_id, blocks, *, caches=True) -> None:
         self.store.sealer.table.open(blob_id).blocks = dict(enumerate(blocks))
 
     def replicate(self, ids, done) -> None:

@@ -168,9 +168,9 @@ class ClusterBackend:
         """Submit a step of a staging in the session's bulk lane."""
         self._changes.submit(batch, Lane.BULK)
 
-    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Save the bytes of a promised blob."""
-        self.blobs.keep(blob_id, blocks)
+        self.blobs.keep(blob_id, blocks, caches=caches)
 
     def replicate(self, ids: BlobIds, done: Callable[[Error | None], None]) -> None:
         """Have this server and a majority flush blobs."""

@@ -137,10 +137,10 @@ class BlobStore:
             if is_outdated or self._node.raft.snapshot is None:
                 self._node.request_snapshot()  # The next start has to know with which limit the history frees blobs.
 
-    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Take the bytes of a blob that this server has promised."""
         if not self._store.sealer.has_freed(blob_id):
-            self.writer.add_blocks(blob_id, blocks)
+            self.writer.add_blocks(blob_id, blocks, caches=caches)
 
     def _expect(self, ids: Iterable[BlobId]) -> None:
         for blob_id in sorted(ids):

@@ -187,7 +187,10 @@ class Conversation(Generic[RequestT]):
         """Begin the staging for a proposal. It is admitted now, so that overload can't refuse it after gigabytes."""
         service = self._service
         self.input.staging = staging = service.stagings.open(
-            self, is_transaction=proposal.is_transaction, is_reusable=is_reusable
+            self,
+            is_transaction=proposal.is_transaction,
+            is_reusable=is_reusable,
+            is_relayed=self.tally.protocol == RELAYED,
         )
         if error := self._refusal(proposal):
             staging.give_up(error)

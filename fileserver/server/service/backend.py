@@ -42,8 +42,8 @@ class Backend(Protocol):
     def submit_bulk(self, batch: ChangeBatch) -> None:
         """Execute a step of a staging, after all earlier steps. Other batches may overtake it."""
 
-    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
-        """Take the bytes of a blob that a step has just promised."""
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
+        """Take the bytes of a blob that a step has just promised. If it ``caches``, they stay in memory once saved."""
 
     def replicate(self, ids: BlobIds, done: Callable[[Error | None], None]) -> None:
         """Call back, now or later, when a proposal may use these blobs, or with the reason why it can't."""

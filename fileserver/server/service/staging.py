@@ -76,10 +76,12 @@ class Stagings:
     """The unfinished ones, in the order in which they began."""
     numbers: count[int] = attrs.field(factory=lambda: count(1), init=False)
 
-    def open(self, caller: Caller, *, is_transaction: bool = False, is_reusable: bool = False) -> Staging:
+    def open(
+        self, caller: Caller, *, is_transaction: bool = False, is_reusable: bool = False, is_relayed: bool = False
+    ) -> Staging:
         """Begin a staging. If it ``is_reusable``, several proposals can use it in turn."""
         pieces = PiecePipeline(next(self.numbers), self.memory)
-        staging = Staging(self, caller, pieces, is_transaction, is_reusable)
+        staging = Staging(self, caller, pieces, is_transaction, is_relayed, is_reusable)
         self.unfinished[staging] = None
         return staging
 
@@ -135,6 +137,8 @@ class Staging:
     _caller: Caller
     _pieces: PiecePipeline
     _is_transaction: bool
+    _is_relayed: bool
+    """Whether the content comes through the gateway."""
     is_reusable: bool
     """Whether it outlasts a proposal, until `close`."""
     is_full: bool = attrs.field(default=False, init=False)
@@ -352,17 +356,19 @@ class Staging:
         if not self._pieces.is_discarded:
             self._refuse_early(step.piece)
         if isinstance(command := proposals[0].commands[0], StageBlob):
-            self._send_blob(command, results[0], step.blocks)
+            self._send_blob(command, results[0], step)
         self._update()
 
-    def _send_blob(self, command: StageBlob, number: Result, blocks: Sequence[bytes]) -> None:
+    def _send_blob(self, command: StageBlob, number: Result, step: Step) -> None:
         backend = self._stagings.backend
         if self._pieces.is_discarded:
             self._end_travel(command.size)
             return
         assert isinstance(number, int), "the blob is valid"
         self._blobs.append(BlobId(number, command.size, command.checksum))
-        backend.keep(self._blobs[-1], blocks)
+        # The gateway reads large files from the disk by itself, so caching them would only take fresh memory.
+        is_read_directly = self._is_relayed and step.piece.size > BLOB_BYTES_MAX
+        backend.keep(self._blobs[-1], step.blocks, caches=not is_read_directly)
         backend.replicate(tuple(self._blobs[-RECHECKED_BLOBS:]), partial(guarded, self, self._replicated, command.size))
 
     def _replicated(self, size_bytes: int, error: Error | None) -> None:

@@ -246,10 +246,10 @@ class WatchedBlobs(BlobStore):
         self._server.cluster.blobs.promised(blob.id)
         super()._promised(blob)
 
-    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """See BlobStore."""
         self._server.environment.consistency.blob_bytes.uploaded(blob_id, b"".join(blocks))
-        super().keep(blob_id, blocks)
+        super().keep(blob_id, blocks, caches=caches)
 
     def load(self, extent: Extent, done: ReadCallback) -> None:
         """See BlobStore."""
