@@ -50,6 +50,11 @@ def process_figure(pid: int, file: str, key: str) -> int:
     return int(found[1]) if found else 0
 
 
+def children_of(pid: int) -> list[int]:
+    """Return the processes that a process has started, such as a server's gateway."""
+    return [*map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())]
+
+
 def written_bytes(pid: int) -> int:
     """Return how much a process has written to disks."""
     return process_figure(pid, "io", "write_bytes")

@@ -41,6 +41,7 @@ from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, sh
 from fileserver.lab.cli.bench_patches import patches
 from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
+from fileserver.lab.cli.bench_s3_puts import s3_puts
 from fileserver.lab.cli.bench_scale import scale
 from fileserver.lab.cli.bench_standby import standby
 from fileserver.lab.cli.bench_steps import steps
@@ -57,6 +58,7 @@ _OTHERS = {
     "redis": redis,
     "disk": disk,
     "large-files": large_files,
+    "s3-puts": s3_puts,
     "scale": scale,
     "patches": patches,
     "backup": backup,
@@ -191,8 +193,8 @@ def measure_one(
 
     Instead of KIND, there can be a command: "suite" measures many loads, "steps" the steps of a request, "profile"
     where the servers' time goes, "redis" a Redis server for comparison, "disk" the disk alone, "large-files" more
-    content than fits in memory, "scale" how costs grow with the files, "patches" random writes into one file,
-    "backup" backups, "standby" the delay of copy --follow, and "mount" programs that use a mount.
+    content than fits in memory, "s3-puts" large objects, "scale" how costs grow with the files, "patches" random
+    writes into one file, "backup" backups, "standby" the delay of copy --follow, and "mount" programs that use a mount.
     See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")

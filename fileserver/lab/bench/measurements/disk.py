@@ -21,6 +21,7 @@ import attrs
 
 from fileserver.lab.bench.load.figures import Figures, figures_of
 from fileserver.lab.bench.results import TextTable
+from fileserver.model.blobs import BLOB_BYTES_MAX
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.segments import SIZE_BYTES_MAX, discard, make_blank
 
@@ -59,12 +60,20 @@ def measure_disk(directory: Path, servers: int, seconds: float, tell: Callable[[
     return results
 
 
+def measure_copies(directory: Path, servers: int, seconds: float) -> float:
+    """Return how many bytes per second the disk takes if each server writes and flushes them once. Raises OSError."""
+    with ExitStack() as stack:
+        logs = [stack.enter_context(open_log(directory / f"disk-{number}")) for number in range(servers)]
+        return measure_saves(logs, BLOB_BYTES_MAX, seconds).bytes_per_second / servers
+
+
 def measure_saves(logs: list[tuple[OsFileSystem, int]], save_bytes: int, seconds: float) -> DiskResult:
     """Measure saves of one size to all these logs at once. Raises OSError."""
-    save = partial(_save, data=os.urandom(save_bytes), until=time.monotonic() + seconds)
+    data, begun_at = os.urandom(save_bytes), time.monotonic()
+    save = partial(_save, data=data, until=begun_at + seconds)
     with ThreadPoolExecutor(len(logs)) as threads:
         latencies_us = sum(threads.map(save, logs), array("L"))
-    return DiskResult(len(logs), save_bytes, figures_of(latencies_us, seconds))
+    return DiskResult(len(logs), save_bytes, figures_of(latencies_us, time.monotonic() - begun_at))
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import shutil
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from threading import Event
@@ -19,12 +19,18 @@ from typing import Final
 from fileserver.client import Client, ClientError
 from fileserver.lab.bench.cpu import CpuMeter
 from fileserver.lab.bench.load.noise import Noise, WrongContent
-from fileserver.lab.bench.local import await_settled, local_servers, process_figure, wait_until, written_bytes
-from fileserver.lab.bench.measurements.disk import measure_saves, open_log
+from fileserver.lab.bench.local import (
+    await_settled,
+    children_of,
+    local_servers,
+    process_figure,
+    wait_until,
+    written_bytes,
+)
+from fileserver.lab.bench.measurements.disk import measure_copies
 from fileserver.lab.bench.results import TextTable
 from fileserver.lab.bench.volatile_disk import VolatileDisk
 from fileserver.local_cluster.launcher import READY_SECONDS, LocalCluster
-from fileserver.model.blobs import BLOB_BYTES_MAX
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 
 MIB: Final = 1 << 20
@@ -46,7 +52,7 @@ def measure_large_files(
     directory, disk = (place, None) if isinstance(place, Path) else (place.path, place)
     meter = CpuMeter()
     tell("measuring the disk")
-    limit = _disk_limit(directory, servers, seconds=min(10.0, total_bytes / (256 * MIB)))
+    limit = measure_copies(directory, servers, seconds=min(10.0, total_bytes / (256 * MIB)))
     large_bytes = total_bytes // 4
     starts = range(large_bytes, total_bytes, FILE_BYTES)
     files = {f"files/{number}": min(FILE_BYTES, total_bytes - start) for number, start in enumerate(starts)}
@@ -92,17 +98,9 @@ def measure_large_files(
     return TextTable(title, ("what", "value"), tuple(rows), left=2)
 
 
-def _disk_limit(directory: Path, servers: int, seconds: float) -> float:
-    """Return how many bytes per second the disk takes if each server writes and flushes them once."""
-    with ExitStack() as stack:
-        logs = [stack.enter_context(open_log(directory / f"disk-{number}")) for number in range(servers)]
-        return measure_saves(logs, BLOB_BYTES_MAX, seconds).bytes_per_second / servers
-
-
 def _peak_bytes(pid: int) -> int:
     """Return the sum of the peak resident memory of a server and of its gateway."""
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return sum(process_figure(each, "status", "VmHWM") for each in (pid, *map(int, children))) * 1024
+    return sum(process_figure(each, "status", "VmHWM") for each in (pid, *children_of(pid))) * 1024
 
 
 class _Run:

@@ -94,3 +94,11 @@ def test_backups_are_measured(tmp_path: Path) -> None:
     done = run_bench("backup", "--files", "20", "--no-compare", "--dir", tmp_path)
     assert done.returncode == 0, done.stderr
     assert re.search(r"peak memory +[1-9]\d* MB", done.stdout)
+
+
+@pytest.mark.slow
+def test_s3_puts_are_compared_with_the_disk(tmp_path: Path) -> None:
+    done = run_bench("s3-puts", "--servers", "1", "--mib", "2", "--rounds", "1", "--secs", "0.1", "--dir", tmp_path)
+    assert done.returncode == 0, done.stderr
+    assert re.search(r"MiB/s, \d+\.\d\d of the limit *\n.*processor time of a put.* [1-9][\d,]* ms", done.stdout)
+    assert not list(tmp_path.iterdir())
