@@ -25,7 +25,7 @@ from fileserver.model.answers import Details, Status
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import LATEST_ID
-from fileserver.model.queries import FindVersion, GetStatus, Info, Query, Read, ReadRange, SignIn
+from fileserver.model.queries import FindVersion, GetStatus, Info, Locate, Query, Read, ReadRange, SignIn
 from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.protocol.requests import ActAs, Request
 
@@ -155,7 +155,7 @@ class Upstream:
         """See `Session.download`. The result lasts until the next one, or until the response has been sent."""
         if self._download is not None:
             self._download.close()
-        if self._sender.is_anonymous and isinstance(query, Read | ReadRange):
+        if self._sender.is_anonymous and isinstance(query, Read | ReadRange | Locate):
             await self._admit_anonymous_reader(query.name)
         self._download = await self._session().download(query)
         return self._download

@@ -7,7 +7,7 @@ from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
 from time import time
-from typing import Final
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -16,6 +16,8 @@ SANDBOX: Final = "sandbox; default-src 'none'"
 """Gives a document an origin of its own, and lets it neither run nor load anything."""
 _STATUS_LINES: Final = {each.value: f"HTTP/1.1 {each.value} {each.phrase}" for each in HTTPStatus}
 
+Pieces: TypeAlias = AsyncGenerator[bytes | bytearray, None]
+
 
 @attrs.define(slots=True, weakref_slot=False)
 class Response:
@@ -23,7 +25,7 @@ class Response:
 
     status: int = 200
     headers: dict[str, str] = attrs.field(factory=dict)
-    body: bytes | AsyncGenerator[bytes, None] = b""
+    body: bytes | Pieces = b""
     """A generator is sent in chunks unless there is a ``Content-Length``. If it fails, the connection is cut."""
     policy: str = SANDBOX
     """The ``Content-Security-Policy``. Any response may contain stored text, so the default is the strictest one."""

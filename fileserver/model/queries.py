@@ -38,7 +38,10 @@ class ReadRange:
 
 @value
 class Locate:
-    """Ask for the `Locations` of a range of a file. Only the server's own gateway may ask."""
+    """Ask for the `Locations` of a range of a file. Only the server's own gateway may ask.
+
+    The connection can read that range until it asks for another. An empty range only releases it.
+    """
 
     name: Name
     start: int
@@ -323,7 +326,6 @@ SimpleQuery: TypeAlias = (
     | ListParts
     | SignIn
     | ListUsers
-    | Locate
     | GetKey
     | GetBucket
     | MayWrite
@@ -333,4 +335,4 @@ SimpleQuery: TypeAlias = (
     | GetStatus
 )
 """These have one answer."""
-Query: TypeAlias = SimpleQuery | StreamQuery | Watch | GetProgress
+Query: TypeAlias = SimpleQuery | StreamQuery | Watch | GetProgress | Locate

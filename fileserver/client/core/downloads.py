@@ -17,6 +17,7 @@ from fileserver.model.answers import (
     EventPage,
     Excerpt,
     FilePage,
+    Locations,
     RulePage,
     VersionPage,
     Watching,
@@ -28,7 +29,7 @@ from fileserver.protocol.requests import Request
 T = TypeVar("T")
 Release: TypeAlias = Callable[[Connection, AttemptError | None], None]
 """Returns a connection to its session, with the failure that has ended its transfer, if any."""
-_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, VersionPage, RulePage, Watching)
+_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, VersionPage, RulePage, Watching, Locations)
 """The first items of replies that have several."""
 
 
@@ -124,7 +125,7 @@ class Download(Loan):
             await self.receive()
 
     async def send(self, request: Request) -> None:
-        """Send a request during a watch. `receive` returns its reply among the events."""
+        """Send a request during a watch or after `Locations`. `receive` returns its reply, among any events."""
         try:
             await self._stream.send(encode(request), self._silence_seconds)
         except AttemptError as failure:
@@ -138,7 +139,7 @@ class Download(Loan):
             raise
         self.item, self.streamed_bytes = (item.item, item.size_bytes) if type(item) is Streamed else (item, 0)
         self._inline = _content_in(item)
-        self._has_more_items &= type(item) not in (End, Done)  # Done is the reply to `Unwatch`.
+        self._has_more_items &= type(item) not in (End, Done)  # Done ends a watch, or releases a located range.
         return self.item
 
 

@@ -9,7 +9,6 @@ import math
 import socket
 import sys
 import termios
-from collections.abc import AsyncGenerator
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
@@ -30,7 +29,7 @@ from fileserver.host.listeners import other_machine
 from fileserver.host.probes import NEEDS_HTTPS
 from fileserver.host.problems import Problem
 from fileserver.host.request_log import Entry
-from fileserver.host.responses import WITHOUT_BODY, head_of, length_of
+from fileserver.host.responses import WITHOUT_BODY, Pieces, head_of, length_of
 from fileserver.host.tls_acceptor import user_of
 from fileserver.host.traffic import Who
 
@@ -460,7 +459,7 @@ class Connection(asyncio.Protocol):
             self._state, self._deadline = _State.ANSWERING, math.inf
             await content.aclose()
 
-    async def _stream(self, content: AsyncGenerator[bytes, None], size: int | None, is_chunked: bool) -> None:
+    async def _stream(self, content: Pieces, size: int | None, is_chunked: bool) -> None:
         """Send a body. If it fails or has another size than announced, cut the connection, so that the client knows."""
         self._state, sent_bytes = _State.STREAMING, 0
         try:
@@ -473,7 +472,7 @@ class Connection(asyncio.Protocol):
                 sent_bytes += len(piece)
                 if size is not None and sent_bytes > size:
                     break
-                self._write(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked and piece else piece)
+                self._write(b"%x\r\n%b\r\n" % (len(piece), bytes(piece)) if is_chunked and piece else piece)
                 while not self._is_writable:
                     self._deadline = math.inf
                     await self._change()
@@ -482,7 +481,7 @@ class Connection(asyncio.Protocol):
         self._is_last = True
         return self._transport.abort()
 
-    def _write(self, data: bytes) -> None:
+    def _write(self, data: bytes | bytearray) -> None:
         if self._transport.is_closing():
             self._is_last = True
         else:

@@ -8,7 +8,6 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.session import Download, expect
-from fileserver.gateway.direct_reads import file_content
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.upstreams import Upstream, content_of
@@ -56,8 +55,7 @@ async def file_response(
     answer = expect(Excerpt, download.item)
     headers = headers_for(answer)
     beginning = await _begin(download, headers, answer.file.attributes)
-    content = file_content(upstream, download, query.name, query.start + len(beginning), beginning)
-    return Response(HTTPStatus.OK, headers, content)
+    return Response(HTTPStatus.OK, headers, content_of(download, beginning))
 
 
 async def _begin(download: Download, headers: dict[str, str], attributes: Attributes) -> bytes:

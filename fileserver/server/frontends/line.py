@@ -10,7 +10,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.admin import AdminRequest, Stop
-from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, RulePage, StreamItem, Watching
+from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, Excerpt, RulePage, StreamItem, Watching
 from fileserver.model.commands import Aborted, Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Denied, Error, WatchTooSlow, invalid
@@ -70,6 +70,7 @@ from fileserver.protocol.requests import (
 )
 from fileserver.server.frontends.conversation import SIGN_IN_FIRST, Conversation, LongReply, discard
 from fileserver.server.frontends.input import Sink
+from fileserver.server.frontends.located import LocatedRange
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Reply
 from fileserver.server.frontends.transactions import Transaction
 from fileserver.server.service.scheduler import QUERY_COST
@@ -111,6 +112,7 @@ class LineConversation(Conversation[Request]):
         self._transaction: Transaction | None = None
         self._owed: Sequence[bytes] = ()  # For each transaction in flight, the replies before that to its commit.
         self._watch: Subscription | None = None
+        self._located: LocatedRange | None = None
         self._is_answered = False  # The request whose content is arriving was refused in advance.
         self._was_collected = False  # The last long reply was built in memory.
         self._is_counted = True  # The gateway has connections for the further requests that an HTTP request takes.
@@ -406,6 +408,10 @@ class LineConversation(Conversation[Request]):
                 return self._begin_watch(query)
             case GetProgress():
                 return _NOT_WATCHING if self._watch is None else self._report_progress(self._watch)
+            case Locate():
+                return self._locate(query)
+            case ReadRange() if self._located and (part := self._located.part(query)):
+                return encode_answer(part)
         self._was_collected = False
         answer = self._service.answer(self, query)
         if answer is None:
@@ -417,6 +423,16 @@ class LineConversation(Conversation[Request]):
             self.stops_server = True
             self._close_after(OK)
         return encode_answer(answer) if isinstance(answer, Answer) else encode_error(answer)
+
+    def _locate(self, query: Locate) -> Reply | None:
+        self._located, self._was_collected = None, False
+        if not query.length:
+            return OK
+        found = self._service.answer(self, ReadRange(query.name, query.start, query.length, query.version))
+        if isinstance(found, Excerpt):
+            self._located = LocatedRange(query, found)
+            return encode_answer(self._located.locations())
+        return encode_error(found) if isinstance(found, Error) else None
 
     def _stream(self, query: StreamQuery) -> LongReply:
         service = self._service
@@ -510,6 +526,7 @@ class LineConversation(Conversation[Request]):
             self._watch, self.tally.is_watching = None, False
 
     def _drop_input(self) -> None:
+        self._located = None
         self._end_watch()
         self._end_transaction()
         super()._drop_input()
@@ -519,7 +536,7 @@ class LineConversation(Conversation[Request]):
     @property
     def is_idle(self) -> bool:
         """Whether neither side owes the other anything."""
-        return super().is_idle and self._watch is None
+        return super().is_idle and self._watch is None and self._located is None
 
     @property
     def unread_list_bytes(self) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from itertools import accumulate, islice
+from itertools import islice
 from typing import Final, TypeAlias, assert_never
 
 import attrs
@@ -23,7 +23,6 @@ from fileserver.model.answers import (
     FoundVersion,
     Key,
     Link,
-    Locations,
     Locks,
     Metadata,
     PartList,
@@ -32,8 +31,6 @@ from fileserver.model.answers import (
     UploadList,
     Users,
 )
-from fileserver.model.blobs import Extent, Location
-from fileserver.model.contents import Content, is_hole, pieces_of
 from fileserver.model.errors import (
     IMPORTING,
     LEASE_LOST,
@@ -63,7 +60,6 @@ from fileserver.model.queries import (
     ListQuotas,
     ListUploads,
     ListUsers,
-    Locate,
     MayWrite,
     Read,
     ReadEntry,
@@ -89,8 +85,6 @@ Admit: TypeAlias = Callable[[Invite | Join, Author], Status | Error]
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
 _is_reusable_salt: Final = re.compile(rb"[0-9a-z]{1,64}").fullmatch
-_LOCATED_MAX: Final = 5000
-"""More than the largest file has whole blobs. Listing that many takes about 10 ms."""
 
 
 class Reader:
@@ -146,11 +140,9 @@ class Reader:
                 found = self.read(caller, query.name, query.version, "read", with_content=False)
                 if not isinstance(found, Contents):
                     return found
-                content = self._range_of(found.file, query)
+                content = self._past.range_of(query.name, found.file, query.start, query.start + query.length)
                 file = self._dated(query.name, found.file)
                 return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity, query.with_flags)
-            case Locate():
-                return self._locate(caller, query)
             case ReadEntry():
                 return self._read_entry(caller, query.version)
             case ListUploads():
@@ -264,23 +256,6 @@ class Reader:
         if (version := find_version(self._store, query.name, query.id)) is None:
             return NOT_FOUND
         return FoundVersion(version._replace(file=self._store.dated(version.file)), self._backend.clock_us())
-
-    def _range_of(self, file: File, query: ReadRange | Locate) -> Content:
-        return self._past.range_of(query.name, file, query.start, query.start + query.length)
-
-    def _locate(self, caller: Caller, query: Locate) -> Locations | Error | None:
-        found = self.read(caller, query.name, query.version, "read", with_content=False)
-        if not isinstance(found, Contents):
-            return found
-        pieces = pieces_of(self._range_of(found.file, query))[:_LOCATED_MAX]
-        placed = zip(accumulate(map(len, pieces), initial=query.start), pieces, strict=False)
-        return Locations(
-            [
-                Location(at, it.blob.id, it.start, it.end)
-                for at, it in placed
-                if isinstance(it, Extent) and not is_hole(it)
-            ]
-        )
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
         store = self._store

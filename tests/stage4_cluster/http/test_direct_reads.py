@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from http.client import HTTPConnection, HTTPResponse
+import os
+from http.client import HTTPConnection, HTTPResponse, IncompleteRead
 
 import pytest
 
@@ -66,3 +67,41 @@ async def test_damage_is_never_served_and_gets_repaired(make_cluster: MakeCluste
         return not third.exists() if is_deleted else last.exists() and third.read_bytes() == intact
 
     await eventually("the files are repaired or removed", has_settled)
+
+
+@pytest.mark.parametrize("api", [HTTP, S3], ids=["HTTP", "S3"])
+async def test_damage_behind_a_slow_client_is_never_served(make_cluster: MakeCluster, api: tuple[int, str]) -> None:
+    """What waits in the socket was checked, and must not change with the file. No other server has a copy."""
+    cluster = await with_file(make_cluster)
+    response = get(cluster, api)
+    beginning = response.read(MIB)
+    for path in (cluster.place(1) / "content").glob("*.blob"):
+        with path.open("r+b") as file:
+            file.write(bytes(path.stat().st_size // 2))
+    with pytest.raises((IncompleteRead, ConnectionError)) as cut:
+        response.read()
+    assert CONTENT.startswith(beginning + getattr(cut.value, "partial", b""))
+    assert get(cluster, api, Range=f"bytes={5 * MIB}-{9 * MIB}").status >= 500
+
+
+async def test_content_that_is_not_cached_is_read_as_well(make_cluster: MakeCluster) -> None:
+    cluster = await with_file(make_cluster)
+    assert get(cluster, S3).read() == CONTENT
+    for path in (cluster.place(1) / "content").glob("*.blob"):
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), MIB + 8192, 0, os.POSIX_FADV_DONTNEED)
+    assert get(cluster, S3).read() == CONTENT
+
+
+@pytest.mark.parametrize("read_bytes", [MIB, len(CONTENT)], ids=["abandoned", "complete"])
+async def test_a_download_holds_nothing_after_its_end(make_cluster: MakeCluster, read_bytes: int) -> None:
+    cluster = await with_file(make_cluster)
+    with get(cluster, S3) as response:
+        assert response.read(read_bytes) == CONTENT[:read_bytes]
+    async with connected(cluster.port(1)) as client:
+        await client.delete("shop/x")
+
+    async def is_free() -> bool:
+        return not any((cluster.place(1) / "content").glob("*.blob"))
+
+    await eventually("the files are removed", is_free)

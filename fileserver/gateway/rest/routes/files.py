@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import Final
 
 import attrs
 
-from fileserver.client.errors import GoneError, NoSuchFileError, VersionError
+from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, VersionError
 from fileserver.client.session import Reply, expect
+from fileserver.gateway.direct_reads import open_range
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import requested_range
 from fileserver.gateway.http.messages import Request, Response
@@ -77,10 +78,15 @@ async def _read_version(request: Request, upstream: Upstream, name: bytes, versi
 
 
 async def _read_whole(upstream: Upstream, name: bytes, version: int | None) -> Response:
-    """Read a small file on the connections that requests share. Read a large one again, as it may have changed."""
+    """Read a small file on the connections that requests share. A large one may have to be read again."""
     answer = await upstream.ask(ReadRange(name, 0, PIECE_BYTES, version, with_details=True), Excerpt)
-    if len(content := bytes_of(answer.content)) == answer.file.size:
-        return Response(HTTPStatus.OK, add_type(_headers(answer, version), content, answer.file.attributes), content)
+    file, content = answer.file, bytes_of(answer.content)
+    headers = add_type(_headers(answer, version), content, file.attributes)
+    if len(content) == file.size:
+        return Response(HTTPStatus.OK, headers, content)
+    with suppress(GoneError, NoSuchFileError, DeniedError):  # Replaced meanwhile, which makes a public version private.
+        body = await open_range(upstream, name, file.version, len(content), file.size - len(content), content)
+        return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)}, body)
     whole = ReadRange(name, 0, VERSION_MAX, version, with_details=True)
     return await file_response(upstream, whole, lambda found: _headers(found, version))
 
@@ -109,7 +115,8 @@ async def _read_conditionally(request: Request, upstream: Upstream, name: bytes,
         return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)})
     span = requested_range(request.headers, file, headers["ETag"])
     first, length = span or (0, file.size)
-    response = await file_response(upstream, ReadRange(name, first, length, file.version), lambda _found: headers)
+    body = await open_range(upstream, name, file.version, first, length)
+    response = Response(HTTPStatus.OK, {**headers, "Content-Length": str(length)}, body)
     if span is not None:
         response.status = HTTPStatus.PARTIAL_CONTENT
         response.headers["Content-Range"] = f"bytes {first}-{first + length - 1}/{file.size}"

@@ -7,7 +7,7 @@ from typing import Final
 
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError
 from fileserver.client.session import expect
-from fileserver.gateway.direct_reads import file_content
+from fileserver.gateway.direct_reads import open_range
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import match_range, requested_range
 from fileserver.gateway.http.messages import Response
@@ -99,16 +99,13 @@ async def _get(call: S3Call) -> Response:
         headers |= _checksum_headers(call, file, size)
     response = Response(206 if "Content-Range" in headers else 200, headers, policy=policy)
     if request.method == "GET":
-        beginning = bytes_of(excerpt.content)[:size] if first == start else b""
-        rest = ReadRange(target.name, first + len(beginning), size - len(beginning), file.version)
-        # Once the download has begun, the server keeps the content, even if the file is replaced.
-        response.body, upstream = beginning, call.sender.upstream
-        if rest.length:
+        response.body = beginning = bytes_of(excerpt.content)[:size] if first == start else b""
+        if len(beginning) < size:
+            rest = first + len(beginning), size - len(beginning)
             try:
-                download = await upstream.download(rest)
+                response.body = await open_range(call.sender.upstream, target.name, file.version, *rest, beginning)
             except DeniedError as error:  # A version stops being public when it is replaced.
                 raise NoSuchFileError from error
-            response.body = file_content(upstream, download, rest.name, rest.start, beginning)
     return response
 
 

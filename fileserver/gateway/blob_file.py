@@ -1,0 +1,77 @@
+"""Reads checked ranges of one blob's file without blocking the event loop.
+
+What the kernel has cached is read at once, since the way through a thread takes longer than the copy. The client gets
+the very bytes that were checked. ``sendfile`` would save a copy, but would send whatever the file has by then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import ExitStack, suppress
+from io import FileIO
+from pathlib import Path
+from typing import Final, Self
+
+from fileserver.host.blob_format import BlobDamaged, check_blocks, file_name, footer_bytes
+from fileserver.model.blobs import BLOCK_BYTES, BlobId
+
+_ONLY_IF_CACHED: Final[int] = getattr(os, "RWF_NOWAIT", 0)
+
+
+class BlobFile:
+    """A blob's file, which is opened by the first read. Close it at the end."""
+
+    def __init__(self, directory: Path, blob_id: BlobId) -> None:
+        self._path: Final = directory / file_name(blob_id)
+        self._id: Final = blob_id
+        self._file: FileIO | None = None
+        self._footer = b""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._file is not None:
+            self._file.close()
+
+    async def read(self, start: int, end: int) -> bytearray | None:
+        """Return a range of the blob; None if its file is missing or damaged."""
+        first = start // BLOCK_BYTES
+        offset = first * BLOCK_BYTES
+        try:
+            if (file := self._file) is None:  # This also gives the other connections a turn.
+                file, self._footer = await asyncio.to_thread(self._open)
+                self._file = file
+            data = bytearray(min(end + -end % BLOCK_BYTES, self._id.size) - offset)
+            if not _fill_from_cache(file, data, offset):
+                await asyncio.to_thread(_fill, file, data, offset)
+            self._check(data, first)
+        except (OSError, BlobDamaged):
+            return None
+        del data[end - offset :], data[: start - offset]
+        return data
+
+    def _open(self) -> tuple[FileIO, bytes]:
+        with ExitStack() as on_failure:
+            file = on_failure.enter_context(FileIO(self._path))
+            footer = os.pread(file.fileno(), footer_bytes(self._id), self._id.size)
+            on_failure.pop_all()
+        return file, footer
+
+    def _check(self, data: bytearray, first: int) -> None:
+        view, starts = memoryview(data), range(0, len(data), BLOCK_BYTES)
+        blocks = {number: view[at : at + BLOCK_BYTES] for number, at in enumerate(starts, first)}
+        check_blocks(self._id, self._footer, blocks)
+
+
+def _fill(file: FileIO, data: bytearray, offset: int) -> None:
+    """Read as much as there is. If the file is too short, a checksum will be wrong."""
+    os.preadv(file.fileno(), [data], offset)
+
+
+def _fill_from_cache(file: FileIO, data: bytearray, offset: int) -> bool:
+    """Return whether all of the range was cached. Some file systems can't tell."""
+    with suppress(OSError):
+        return bool(_ONLY_IF_CACHED) and os.preadv(file.fileno(), [data], offset, _ONLY_IF_CACHED) == len(data)
+    return False
