@@ -42,7 +42,7 @@ from fileserver.client.errors import (
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, Status, VersionPage
 from fileserver.model.commands import Proposal
-from fileserver.model.queries import GetStatus
+from fileserver.model.queries import GetStatus, Locate
 from fileserver.model.s3.puts import small_put_in
 from fileserver.protocol.encoder import encode_line, encode_put
 from fileserver.protocol.reply_buffer import MalformedReplyError
@@ -100,7 +100,7 @@ class Connection:
     def needs_check(self, call: Call) -> bool:
         """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
         now = self.now()
-        is_transfer = call.is_long or call.keeps_connection
+        is_transfer = call.is_long or (call.keeps_connection and type(call.request) is not Locate)
         return is_transfer or now >= self._last_reply_at + RECENT_SECONDS or now >= self._checked_at + STATUS_SECONDS
 
     async def check(self, until: float) -> None:
