@@ -34,7 +34,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, fold_origin, with_flags
-from fileserver.model.queries import Read
+from fileserver.model.queries import Read, ReadRange
 from fileserver.model.s3.puts import put_of
 from fileserver.model.values import replace
 from fileserver.protocol import byte_counts
@@ -74,6 +74,7 @@ _match_plain: Final = re.compile(
     )\r?\n""",
     re.VERBOSE,
 ).match
+_match_fetch: Final = re.compile(rb"fetch ([!-~]{1,1024}) ([0-9]{1,18}) ([0-9]{1,18})\r\n").match
 _match_put: Final = re.compile(
     rb"""attributes[ ]([0-9]{1,4})\r\n([^\r]{2,9999})\r\n
     (?:once[ ]([!-~]{1,64})[ ]([1-9][0-9]{0,17})[ ])?
@@ -187,6 +188,10 @@ class RequestParser(InputBuffer):
             if data.startswith(_ATTRIBUTES, position) and (found := self._plain_put(data, position)):
                 put, position = found
                 requests.append(put)
+                continue
+            if self._rule is None and not (self._line or self._details) and (match := _match_fetch(data, position)):
+                requests.append(ReadRange(match[1], int(match[2]), int(match[3]), None, True))  # Each get of S3.
+                position = match.end()
                 continue
             self._position = position
             request = self._next_request()

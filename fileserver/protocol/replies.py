@@ -157,23 +157,31 @@ def encode_contents(answer: Contents) -> bytes | Sequence[Piece]:
     return _with_content(b"CONTENTS %d %d %d\r\n" % (version, size, exptime), content)
 
 
+def _encode_excerpt(answer: Excerpt) -> bytes | Sequence[Piece]:
+    file, content = answer.file, answer.content
+    details = _details(file) if answer.with_details else b""
+    if answer.with_flags:
+        details = b" =%d%b" % (flags_of(file.attributes), details)
+    if answer.with_identity:
+        details = b" #%d%b" % (file.identity, details)
+    size = size_of(content)
+    line = b"CONTENTS %d %d %d %d%b\r\n" % (file.version, size, file.exptime(answer.clock_us), file.size, details)
+    if size <= JOINED_BYTES_MAX and type(content) is bytes:
+        return b"%b%b\r\n" % (line, content)
+    return _with_content(line, content)
+
+
 def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - one case for each answer
     """Return the reply to a query, in pieces if it may be long."""
     match answer:
+        case Excerpt():
+            return _encode_excerpt(answer)
         case Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
         case Details(name, file, clock_us):
             return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us)]))
         case FoundVersion(version, clock_us):
             return b"".join(_sized(b"VERSION", [encode_version(version, clock_us)]))
-        case Excerpt(file, clock_us, content, with_details, with_identity, with_flags):
-            numbers = file.version, size_of(content), file.exptime(clock_us), file.size
-            details = _details(file) if with_details else b""
-            if with_flags:
-                details = b" =%d%b" % (flags_of(file.attributes), details)
-            if with_identity:
-                details = b" #%d%b" % (file.identity, details)
-            return _with_content(b"CONTENTS %d %d %d %d%b\r\n" % (*numbers, details), content)
         case Locks(claims):
             return _sized(b"LOCKS", [b"%b %d %b\n" % (it.lease, it.is_wanted, encode_spans(it.spans)) for it in claims])
         case Done():

@@ -55,6 +55,10 @@ def read(client: str, _number: int) -> bytes:
     return f"read anna/{client}\r\n".encode()
 
 
+def s3_get(client: str, _number: int) -> bytes:
+    return f"fetch anna/{client} 0 524288\r\n".encode()
+
+
 @attrs.frozen
 class Limits:
     """The most that a server may do for one request of each client."""
@@ -93,6 +97,7 @@ CASES = {
     ),
     "one S3 put": Case(s3_put, 1, Limits(940, 3, 3, 3, 3, 1), Limits(420, 1, 1, 1, 1, 1)),
     "64 S3 puts": Case(s3_put, 64, Limits(10_200, 3, 3, 66, 66, 1), Limits(2_200, 1, 1, 1, 1, 1)),
+    "64 S3 gets": Case(s3_get, 64, Limits(5_700, 3, 3, 66, 66, 0), Limits(145, 1, 1, 1, 1, 0)),
     "64 named writes": Case(named_write, 64, Limits(4_900, 3, 3, 66, 66, 1), Limits(840, 1, 1, 1, 1, 1)),
     "64 named writes of a user": Case(
         named_write, 64, Limits(5_000, 3, 3, 66, 66, 1), Limits(930, 1, 1, 1, 1, 1), is_signed_in=True

@@ -400,6 +400,9 @@ class LineConversation(Conversation[Request]):
 
     def _answer_query(self, query: Query | AdminRequest) -> Reply | None:
         match query:
+            case ReadRange():  # The most frequent one comes first.
+                if self._located and (part := self._located.part(query)):
+                    return encode_answer(part)
             case ListFiles() | Log() | Dump() | ListVersions() | ListAllVersions() | ListRules() | FindInstant():
                 self._was_collected = not isinstance(query, Dump)
                 self._long_reply = self._stream(query)
@@ -410,8 +413,6 @@ class LineConversation(Conversation[Request]):
                 return _NOT_WATCHING if self._watch is None else self._report_progress(self._watch)
             case Locate():
                 return self._locate(query)
-            case ReadRange() if self._located and (part := self._located.part(query)):
-                return encode_answer(part)
         self._was_collected = False
         answer = self._service.answer(self, query)
         if answer is None:

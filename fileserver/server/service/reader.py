@@ -119,6 +119,8 @@ class Reader:
         if self._store.is_unloaded and not isinstance(query, SignIn | GetStatus | AdminRequest):
             return NotApplied(Reason.CATCHING_UP)
         match query:
+            case ReadRange():
+                return self._read_range(caller, query)
             case Read():
                 return self.read(caller, query.name, query.version, "read")
             case Stat():
@@ -136,13 +138,6 @@ class Reader:
                 return self._find_version(caller, query)
             case ReadMany():
                 return self._read_many(caller, query.names)
-            case ReadRange():
-                found = self.read(caller, query.name, query.version, "read", with_content=False)
-                if not isinstance(found, Contents):
-                    return found
-                content = self._past.range_of(query.name, found.file, query.start, query.start + query.length)
-                file = self._dated(query.name, found.file)
-                return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity, query.with_flags)
             case ReadEntry():
                 return self._read_entry(caller, query.version)
             case ListUploads():
@@ -212,6 +207,15 @@ class Reader:
             return Contents(file, clock_us)
         self._wait_for_expiry(caller, file.deadline_us)
         return None
+
+    def _read_range(self, caller: Caller, query: ReadRange) -> Excerpt | Error | None:
+        found = self.read(caller, query.name, query.version, "read", with_content=False)
+        if not isinstance(found, Contents):
+            return found
+        file, content = self._dated(query.name, found.file), found.file.content
+        if query.start or query.length < file.size or not content:
+            content = self._past.range_of(query.name, found.file, query.start, query.start + query.length)
+        return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity, query.with_flags)
 
     def _describe(self, caller: Caller, name: Name, version: int | At | None) -> Details | Error | None:
         found = self.read(caller, name, version, "info", with_content=False)

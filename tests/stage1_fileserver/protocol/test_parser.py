@@ -518,6 +518,7 @@ def _outcome(request: Request) -> object:
 @example(data=b"x" * 8191 + b"\r\n", cuts=[8191, 8192])
 @example(data=TELNET[0] + b"stop\r\n", cuts=[20])
 @example(data=b"write x 3\r\nabc\r\n", cuts=[5, 14, 15])
+@example(data=b"fetch x 007 3\r\nwrite x 14\r\nfetch y 0 3\r\n.\r\n", cuts=[5, 27])
 def test_any_bytes_in_any_chunks_lead_to_the_same_requests(data: bytes, cuts: list[int]) -> None:
     places = [0, *sorted(min(cut, len(data)) for cut in cuts), len(data)]
     chunks = [data[start:end] for start, end in pairwise(places)]
