@@ -265,8 +265,8 @@ def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> No
     sent: list[int] = []
 
     def converse(connection: socket.socket) -> None:
-        connection.recv(1000)
-        connection.sendall(f"CONTENTS 1 {LARGE_BYTES} 0 {LARGE_BYTES} @0 {{}}\r\n".encode())
+        _, _, _, count, _ = connection.recv(1000).split()
+        connection.sendall(b"CONTENTS 1 %b 0 %d\r\n" % (count, LARGE_BYTES))
         sent.append(push(connection))
         connection.settimeout(20)
         with suppress(ConnectionResetError):
@@ -274,7 +274,8 @@ def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> No
         done.set()
 
     done = threading.Event()
-    with scripted(converse, BEGINNING, request_progress_timeout_us=1_000_000) as web, web.connect() as client:
+    beginning = b"CONTENTS 1 1 0 %d @0 {}\r\nx\r\n" % LARGE_BYTES
+    with scripted(converse, beginning, request_progress_timeout_us=1_000_000) as web, web.connect() as client:
         client.sendall(b"GET /files/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert done.wait(20)
     assert sent[0] < BUFFERS_BYTES_MAX
