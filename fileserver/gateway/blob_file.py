@@ -25,44 +25,44 @@ class BlobFile:
     def __init__(self, directory: Path, blob_id: BlobId) -> None:
         self._path: Final = directory / file_name(blob_id)
         self._id: Final = blob_id
-        self._file: FileIO | None = None
-        self._footer = b""
+        self._opened: tuple[FileIO, bytes] | None = None
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._file is not None:
-            self._file.close()
+        if self._opened is not None:
+            self._opened[0].close()
 
     async def read(self, start: int, end: int) -> bytearray | None:
         """Return a range of the blob; None if its file is missing or damaged."""
         first = start // BLOCK_BYTES
         offset = first * BLOCK_BYTES
         try:
-            if (file := self._file) is None:  # This also gives the other connections a turn.
-                file, self._footer = await asyncio.to_thread(self._open)
-                self._file = file
+            opened = self._opened or await asyncio.to_thread(self._open)  # This gives other connections a turn.
+            self._opened = opened
+            file, footer = opened
             data = bytearray(min(end + -end % BLOCK_BYTES, self._id.size) - offset)
             if not _fill_from_cache(file, data, offset):
                 await asyncio.to_thread(_fill, file, data, offset)
-            self._check(data, first)
+            check_blocks(self._id, footer, _blocks_in(data, first))
         except (OSError, BlobDamaged):
             return None
         del data[end - offset :], data[: start - offset]
         return data
 
     def _open(self) -> tuple[FileIO, bytes]:
+        """Return the file and its footer."""
         with ExitStack() as on_failure:
             file = on_failure.enter_context(FileIO(self._path))
             footer = os.pread(file.fileno(), footer_bytes(self._id), self._id.size)
             on_failure.pop_all()
         return file, footer
 
-    def _check(self, data: bytearray, first: int) -> None:
-        view, starts = memoryview(data), range(0, len(data), BLOCK_BYTES)
-        blocks = {number: view[at : at + BLOCK_BYTES] for number, at in enumerate(starts, first)}
-        check_blocks(self._id, self._footer, blocks)
+
+def _blocks_in(data: bytearray, first: int) -> dict[int, memoryview]:
+    view, starts = memoryview(data), range(0, len(data), BLOCK_BYTES)
+    return {number: view[at : at + BLOCK_BYTES] for number, at in enumerate(starts, first)}
 
 
 def _fill(file: FileIO, data: bytearray, offset: int) -> None:
