@@ -39,9 +39,7 @@ class BlobFile:
         first = start // BLOCK_BYTES
         offset = first * BLOCK_BYTES
         try:
-            opened = self._opened or await asyncio.to_thread(self._open)  # This gives other connections a turn.
-            self._opened = opened
-            file, footer = opened
+            file, footer = await self._file_and_footer()
             data = bytearray(min(end + -end % BLOCK_BYTES, self._id.size) - offset)
             if not _fill_from_cache(file, data, offset):
                 await asyncio.to_thread(_fill, file, data, offset)
@@ -51,8 +49,14 @@ class BlobFile:
         del data[end - offset :], data[: start - offset]
         return data
 
+    async def _file_and_footer(self) -> tuple[FileIO, bytes]:
+        if self._opened is not None:
+            return self._opened
+        opened = await asyncio.to_thread(self._open)  # This also gives the other connections a turn.
+        self._opened = opened
+        return opened
+
     def _open(self) -> tuple[FileIO, bytes]:
-        """Return the file and its footer."""
         with ExitStack() as on_failure:
             file = on_failure.enter_context(FileIO(self._path))
             footer = os.pread(file.fileno(), footer_bytes(self._id), self._id.size)
