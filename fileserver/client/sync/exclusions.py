@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from fileserver.client.sync.paths import parent_of
@@ -24,7 +25,9 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_WILDCARDS: Final = {"directories": "(?:.+/)?", "everything": ".+", "any": "[^/]*", "one": "[^/]"}
+_WILDCARDS: Final = {"directories": "(?:.*/)?", "everything": ".+", "any": "[^/]*", "one": "[^/]"}
+_LAZY: Final = {_WILDCARDS["directories"]: "(?:.*?/)??", _WILDCARDS["any"]: "[^/]*?"}
+"""The wildcards that can occur repeatedly, the wider one first, and their forms that match as little as possible."""
 _MEMBER: Final = re.compile(r"\[:([a-z]+):\]|\\?(.)(?:-\\?(.))?", re.DOTALL)
 _ANY_NAME: Final = b"\0" * 99
 """No pattern can spell this name, so it stands for all that a wildcard matches."""
@@ -122,7 +125,21 @@ def _rule(pattern: str) -> _Rule:
             raise ValueError(f"{pattern} has an unfinished {text[position]}: put \\ before it to match that character")
         parts.append(_translated(token))
         position = token.end()
-    return _Rule(re.compile("".join(parts), re.DOTALL), not pattern.startswith("!"), is_for_directories)
+    return _Rule(re.compile(_joined(parts), re.DOTALL), not pattern.startswith("!"), is_for_directories)
+
+
+def _joined(parts: list[str]) -> str:
+    """Join the parts of an expression, so that more wildcards don't make a match exponentially slower.
+
+    What lies between two wildcards of one kind may as well match at the first place that fits, since the second
+    wildcard can take the rest. So an atomic group keeps other places from being tried, as in ``fnmatch``.
+    """
+    wildcard = next((each for each in _LAZY if each in parts), None)
+    if wildcard is None:
+        return "".join(parts)
+    cuts = [-1, *(at for at, part in enumerate(parts) if part == wildcard), len(parts)]
+    first, *middle, last = (_joined(parts[start + 1 : end]) for start, end in pairwise(cuts))
+    return first + "".join(f"(?>{_LAZY[wildcard]}{each})" for each in middle) + wildcard + last
 
 
 def _translated(token: re.Match[str]) -> str:
