@@ -5,4 +5,5 @@ Start reading at :mod:`~fileserver.gateway.rest.app`, which lists the routes.
 * ``routes``: the handlers
 * ``authentication``, ``arguments``, ``preconditions``, ``bodies``, ``digests``, ``attribute_headers``: read requests
 * ``responses``, ``problems``, ``cors``, ``zip_writer``: build responses
+* ``long_work``: keeps requests that compute much from stalling the others
 """

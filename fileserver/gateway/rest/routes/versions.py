@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 
@@ -29,6 +30,7 @@ from fileserver.gateway.rest.arguments import (
     refuse_body,
 )
 from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
+from fileserver.gateway.rest.long_work import in_thread
 from fileserver.gateway.rest.preconditions import has_conditions, refuse_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
@@ -45,8 +47,7 @@ from fileserver.protocol.details import encode_version
 LISTED_MAX: Final = 1000
 _PATTERNS_MAX: Final = 32
 _PATTERN_BYTES_MAX: Final = 256
-_WILDCARDS_MAX: Final = 2
-"""Each further one can multiply the time of a match by the length of the path, while the gateway answers nobody."""
+"""No other thread runs during a match, whose time grows with the length of the pattern."""
 
 
 async def list_versions(request: Request, upstream: Upstream) -> Response:
@@ -111,9 +112,10 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     past = Past(upstream, folder)
     skips, exclude = skips_unknown(given), _patterns(given)
     instant, before = (await past.find(given, partly=skips or bool(exclude))).instant, await past.latest()
+    revert = partial(revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips)
     async with past.explaining():
         try:
-            count, unknown = await revert_all(upstream, folder, instant.version, exclude, skips_unknown=skips)
+            count, unknown = await (in_thread(revert, upstream) if exclude else revert(upstream))
         except ClientError:
             raise
         except ValueError as error:
@@ -126,13 +128,8 @@ def _patterns(given: Mapping[str, bytes]) -> str:
     """Return the parameter ``exclude``. Raises Problem if matching it could take long."""
     text = given.get("exclude", b"")
     lines = re.split(rb"\r?\n|\r(?!\])", text.rstrip(b"\r\n"))  # A carriage return before ] is part of a pattern.
-    if len(lines) > _PATTERNS_MAX or any(
-        len(each) > _PATTERN_BYTES_MAX or len(re.findall(rb"\*+", each)) > _WILDCARDS_MAX for each in lines
-    ):
-        why = (
-            f"exclude is limited to {_PATTERNS_MAX} lines, each with {_PATTERN_BYTES_MAX} bytes and "
-            f"{_WILDCARDS_MAX} of * and **; for more, use bin/fs revert -r"
-        )
+    if len(lines) > _PATTERNS_MAX or max(map(len, lines)) > _PATTERN_BYTES_MAX:
+        why = f"exclude is limited to {_PATTERNS_MAX} lines of {_PATTERN_BYTES_MAX} bytes; use bin/fs revert -r instead"
         raise Problem(HTTPStatus.BAD_REQUEST, as_typed(why))
     return text.decode(errors="replace")
 

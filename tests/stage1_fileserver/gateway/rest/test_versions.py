@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 import pytest
 
+from fileserver.client.sync.exclusions import Exclusions
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from tests.support.gateway import Web
 
@@ -171,11 +172,24 @@ def test_a_slip_changes_nothing(web: Web, folder: str) -> None:
     assert [web("GET", url).json for url in (f"/versions/{folder}a", f"/rules?prefix={folder}")] == before
 
 
-@pytest.mark.parametrize("exclude", ["*a*a*b", "*a*[%0D]*b", "a" * 257, "a%0A" * 33], ids=range(4))
+@pytest.mark.parametrize("exclude", ["a" * 257, "a" * 200 + "[%0D]" + "a" * 200, "a%0A" * 33], ids=range(3))
 def test_patterns_that_could_take_long_are_refused(web: Web, exclude: str) -> None:
     answer = web("POST", f"/revert?prefix=slow/&at=1&exclude={exclude}")
     assert answer.status == 400
     assert "exclude is limited to" in answer.json["detail"]
+
+
+def test_others_are_answered_while_patterns_are_matched(web: Web, folder: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    version, statuses, contains = put(web, f"{folder}a"), set(), Exclusions.__contains__
+    web.write(f"{folder}new", f"{folder}x/a/y.tmp")
+
+    def contains_after_a_request(exclusions: Exclusions, path: bytes) -> bool:
+        statuses.add(web("GET", f"/files/{folder}a").status)
+        return contains(exclusions, path)
+
+    monkeypatch.setattr(Exclusions, "__contains__", contains_after_a_request)
+    assert web("POST", f"/revert?prefix={folder}&at={version}&exclude=**/a/**/*.t*").json["changed"] == 1
+    assert (statuses, web.paths(folder)) == ({200}, ["a", "x/a/y.tmp"])
 
 
 @pytest.mark.parametrize("option", ["skip_unknown", "exclude"])

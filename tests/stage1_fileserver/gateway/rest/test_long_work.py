@@ -1,0 +1,34 @@
+"""Work in the gateway's thread ends with its request."""
+
+from __future__ import annotations
+
+import asyncio
+from threading import Event
+from types import SimpleNamespace
+
+from fileserver.gateway.rest.long_work import in_thread
+
+
+def test_cancelled_work_sends_nothing_more() -> None:
+    requests, may_go_on, has_begun = [], Event(), asyncio.Event()
+
+    async def call(request):
+        requests.append(request)
+        has_begun.set()
+
+    async def work(session):
+        await session.call("before")
+        may_go_on.wait(30)
+        await session.call("after")
+
+    async def main():
+        session = SimpleNamespace(call=call)
+        task = asyncio.create_task(in_thread(work, session))
+        await has_begun.wait()
+        task.cancel()
+        await asyncio.wait([task])
+        may_go_on.set()
+        await in_thread(lambda it: it.call("next"), session)
+
+    asyncio.run(main())
+    assert requests == ["before", "next"]
