@@ -71,7 +71,7 @@ from fileserver.protocol.requests import (
 from fileserver.server.frontends.conversation import SIGN_IN_FIRST, Conversation, LongReply, discard
 from fileserver.server.frontends.input import Sink
 from fileserver.server.frontends.located import LocatedRange
-from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Reply
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Reply, as_whole
 from fileserver.server.frontends.transactions import Transaction
 from fileserver.server.service.scheduler import QUERY_COST
 from fileserver.server.service.service import Service
@@ -171,6 +171,8 @@ class LineConversation(Conversation[Request]):
             self._is_answered = False
         elif type(request) is Proposal and type(request.commands[0]) is not Check:
             self._begin_changes(request, budget)
+        elif self._located and type(request) is ReadRange and (part := self._located.part(request)):
+            self._reply_at_once(as_whole(encode_answer(part)))  # A download that has begun needs no majority.
         elif type(request) in _READS:
             self._begin_reads(request, budget)
         else:
@@ -246,6 +248,9 @@ class LineConversation(Conversation[Request]):
                 self._reply_at_once(OK)
             case ReportSignature():
                 self._service.access.record_wrong_signature(self, request.name, request.address)
+                self._reply_at_once(OK)
+            case Locate(length=0):
+                self._located = None
                 self._reply_at_once(OK)
             case Begin():
                 self._transaction = self._new_transaction()
@@ -401,8 +406,7 @@ class LineConversation(Conversation[Request]):
     def _answer_query(self, query: Query | AdminRequest) -> Reply | None:
         match query:
             case ReadRange():  # The most frequent one comes first.
-                if self._located and (part := self._located.part(query)):
-                    return encode_answer(part)
+                pass
             case ListFiles() | Log() | Dump() | ListVersions() | ListAllVersions() | ListRules() | FindInstant():
                 self._was_collected = not isinstance(query, Dump)
                 self._long_reply = self._stream(query)
@@ -427,8 +431,6 @@ class LineConversation(Conversation[Request]):
 
     def _locate(self, query: Locate) -> Reply | None:
         self._located, self._was_collected = None, False
-        if not query.length:
-            return OK
         found = self._service.answer(self, ReadRange(query.name, query.start, query.length, query.version))
         if isinstance(found, Excerpt):
             self._located = LocatedRange(query, found)

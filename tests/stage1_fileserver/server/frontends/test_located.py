@@ -6,6 +6,7 @@ from fileserver.model.answers import Excerpt
 from fileserver.model.files import File
 from fileserver.model.queries import Locate, ReadRange
 from fileserver.server.frontends.located import LocatedRange
+from tests.support.fake_backend import Client
 
 LOCATED = LocatedRange(Locate(b"a", 10, 5, 7), Excerpt(File(7, 0, 20, b""), 0, b"12345"))
 
@@ -20,3 +21,14 @@ def test_any_part_of_the_range_can_be_read():
 )
 def test_nothing_else_can_be_read(query):
     assert LOCATED.part(ReadRange(*query)) is None
+
+
+def test_a_located_range_is_read_and_released_without_a_majority():
+    client = Client()
+    client.conversation.is_relayed = True
+    assert client.asks(b"write a 5\r\n12345\r\n") == b"OK 1\r\n"
+    client.asks(b"locate a 1 4 1\r\n")
+    client.sends(b"range a 2 2 1\r\nlocate a 0 0 1\r\nrange a 2 2 1\r\n")
+    client.server.settle()
+    assert client.takes() == b"CONTENTS 1 2 0 5\r\n34\r\nOK\r\n"
+    assert client.backend.queries_waiting == 1
