@@ -29,6 +29,8 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.queries import Info, ReadRange
 
 _PDF: Final = "application/pdf"
+_REPLACED: Final = (GoneError, NoSuchFileError, DeniedError)
+"""What a read of a version raises if that has just been replaced. A public one is private from then on."""
 
 
 async def read(request: Request, upstream: Upstream) -> Response:
@@ -70,11 +72,8 @@ async def _read_version(request: Request, upstream: Upstream, name: bytes, versi
     if request.method == "GET" and "range" not in request.headers and not has_conditions(request.headers):
         return await _read_whole(upstream, name, version)
     while True:
-        try:
-            return await _read_conditionally(request, upstream, name, version)
-        except GoneError:  # The file may have changed since its conditions were checked, and that version isn't kept.
-            if version is not None:
-                raise
+        if (response := await _read_conditionally(request, upstream, name, version)) is not None:
+            return response
 
 
 async def _read_whole(upstream: Upstream, name: bytes, version: int | None) -> Response:
@@ -84,7 +83,7 @@ async def _read_whole(upstream: Upstream, name: bytes, version: int | None) -> R
     headers = add_type(_headers(answer, version), content, file.attributes)
     if len(content) == file.size:
         return Response(HTTPStatus.OK, headers, content)
-    with suppress(GoneError, NoSuchFileError, DeniedError):  # Replaced meanwhile, which makes a public version private.
+    with suppress(*_REPLACED):
         body = await open_range(upstream, name, file.version, len(content), file.size - len(content), content)
         return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)}, body)
     whole = ReadRange(name, 0, VERSION_MAX, version, with_details=True)
@@ -97,8 +96,10 @@ def _headers(answer: Excerpt, wanted_version: int | None) -> dict[str, str]:
     return headers_of(file.version, file.exptime(answer.clock_us) if wanted_version is None else 0, file.modified_us)
 
 
-async def _read_conditionally(request: Request, upstream: Upstream, name: bytes, version: int | None) -> Response:
-    """Look at the file first, and then read what is wanted of that version."""
+async def _read_conditionally(
+    request: Request, upstream: Upstream, name: bytes, version: int | None
+) -> Response | None:
+    """Look at the file first, and then read what is wanted of that version. Return None if it was replaced between."""
     conditions = conditions_in(request.headers)
     beginning = await upstream.ask(
         ReadRange(name, 0, content_types.BEGINNING_BYTES, version, with_details=True), Excerpt
@@ -115,7 +116,12 @@ async def _read_conditionally(request: Request, upstream: Upstream, name: bytes,
         return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)})
     span = requested_range(request.headers, file, headers["ETag"])
     first, length = span or (0, file.size)
-    body = await open_range(upstream, name, file.version, first, length)
+    try:
+        body = await open_range(upstream, name, file.version, first, length)
+    except _REPLACED:
+        if version is not None:
+            raise
+        return None
     response = Response(HTTPStatus.OK, {**headers, "Content-Length": str(length)}, body)
     if span is not None:
         response.status = HTTPStatus.PARTIAL_CONTENT

@@ -12,6 +12,7 @@ import pytest
 
 from fileserver.model.errors import Reason
 from tests.support.gateway import Web, web_next_to
+from tests.support.scripted_server import HEALTHY
 
 NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
 BEGINNING = b"CONTENTS 1 1 0 1000000 @0 {}\r\nx\r\n"
@@ -185,6 +186,20 @@ def test_an_incomplete_content_is_not_taken_for_a_whole_one(caplog: pytest.LogCa
     assert b"content-length: 1000000" in received
     assert len(received) < 3000
     assert [record.exc_info for record in caplog.records if record.exc_info] == []
+
+
+@pytest.mark.parametrize("refusal", [b"ERR_DENIED sign in first\r\n", NOT_FOUND])
+def test_a_range_is_read_again_if_the_file_was_replaced_meanwhile(refusal: bytes) -> None:
+    """A public version becomes private when it is replaced."""
+    replies = iter([refusal, b"CONTENTS 2 3 0 3 @0 {}\r\nnew\r\n", b"CONTENTS 2 2 0 3\r\new\r\n"])
+
+    def converse(connection: socket.socket) -> None:
+        while request := connection.recv(1000):
+            connection.sendall(HEALTHY if request == b"status\r\n" else next(replies))
+
+    with scripted(converse, BEGINNING) as web:
+        response = web("GET", "/files/x", Range="bytes=1-")
+    assert (response.status, response.body) == (206, b"ew")
 
 
 def test_followers_that_do_not_forward_name_the_leader() -> None:
