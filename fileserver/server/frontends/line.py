@@ -113,6 +113,7 @@ class LineConversation(Conversation[Request]):
         self._owed: Sequence[bytes] = ()  # For each transaction in flight, the replies before that to its commit.
         self._watch: Subscription | None = None
         self._located: LocatedRange | None = None
+        self._ending: Error | None = None  # Ends the conversation once the located range is released.
         self._is_answered = False  # The request whose content is arriving was refused in advance.
         self._was_collected = False  # The last long reply was built in memory.
         self._is_counted = True  # The gateway has connections for the further requests that an HTTP request takes.
@@ -252,6 +253,8 @@ class LineConversation(Conversation[Request]):
             case Locate(length=0):
                 self._located = None
                 self._reply_at_once(OK)
+                if self._ending is not None:
+                    self.end_with(self._ending)
             case Begin():
                 self._transaction = self._new_transaction()
                 self._reply_at_once(OK)
@@ -503,9 +506,12 @@ class LineConversation(Conversation[Request]):
     def end_with(self, error: Error) -> None:
         """End the conversation with an error. A watcher gets it at once, also as the reply to a `progress` in flight.
 
-        On a server that has left the cluster, that request would never pass its barrier.
+        On a server that has left the cluster, that request would never pass its barrier. A download of the gateway may
+        finish first, like any reply that has begun.
         """
-        if self._watch is None:
+        if self._located is not None:
+            self._ending = error
+        elif self._watch is None:
             super().end_with(error)
         else:
             self._close_after(encode_error(error))

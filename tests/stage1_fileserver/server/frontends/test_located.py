@@ -5,6 +5,8 @@ import pytest
 from fileserver.model.answers import Excerpt
 from fileserver.model.files import File
 from fileserver.model.queries import Locate, ReadRange
+from fileserver.protocol.replies import encode_error
+from fileserver.server.frontends.client_loop import STOPPING
 from fileserver.server.frontends.located import LocatedRange
 from tests.support.fake_backend import Client
 
@@ -23,11 +25,23 @@ def test_nothing_else_can_be_read(query):
     assert LOCATED.part(ReadRange(*query)) is None
 
 
-def test_a_located_range_is_read_and_released_without_a_majority():
+@pytest.fixture
+def client():
     client = Client()
     client.conversation.is_relayed = True
     assert client.asks(b"write a 5\r\n12345\r\n") == b"OK 1\r\n"
     client.asks(b"locate a 1 4 1\r\n")
+    return client
+
+
+def test_a_stopping_server_lets_the_download_finish(client):
+    client.conversation.end_with(STOPPING)
+    assert client.asks(b"range a 2 2 1\r\n") == b"CONTENTS 1 2 0 5\r\n34\r\n"
+    assert client.asks(b"locate a 0 0 1\r\n") == b"OK\r\n" + encode_error(STOPPING)
+    assert client.conversation.output.is_closed
+
+
+def test_a_located_range_is_read_and_released_without_a_majority(client):
     client.sends(b"range a 2 2 1\r\nlocate a 0 0 1\r\nrange a 2 2 1\r\n")
     client.server.settle()
     assert client.takes() == b"CONTENTS 1 2 0 5\r\n34\r\nOK\r\n"
