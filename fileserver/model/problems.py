@@ -28,6 +28,7 @@ SEVERITIES: Final = {
     "read_only": CRITICAL,
     "disk_full": CRITICAL,
     "memory_full": CRITICAL,
+    "disk_nearly_full": WARNING,
     "content_damaged": WARNING,
     "peer_refused": WARNING,
     "certificate_refused": WARNING,
@@ -44,6 +45,8 @@ _EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
 _EXPIRING_SHARE: Final = 1 / 4
 _UNITS: Final = ((_DAY_SECONDS, "day"), (3600, "hour"), (60, "minute"))
 _MIB: Final = 1 << 20
+_LITTLE_ROOM_BYTES: Final = 10 << 30
+_LITTLE_ROOM_SHARE: Final = 1 / 10
 _MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
 _CATCH_UP: Final = "Wait. If it doesn't catch up, compare its disk, processor and network with those of the others."
 
@@ -135,6 +138,7 @@ def _serving(status: Status, server: str) -> _Found:
 
 
 def _room(status: Status, server: str) -> _Found:
+    free_bytes, size_bytes = (status.get("disk", {}).get(key) for key in ("free_bytes", "size_bytes"))
     if status.get("read_only"):
         advice = "Reads and deletes still work. Make room on the full disks, and changes resume by themselves."
         yield "read_only", "the cluster refuses changes, because disks are full", advice
@@ -143,6 +147,9 @@ def _room(status: Status, server: str) -> _Found:
         cause = f", and kept versions take more than the files ({math.ceil(kept_bytes / _MIB):,} MiB)"
         is_cause = kept_bytes > max(status.get("bytes", 0), _MIB)
         yield "disk_full", f"the disk of {server} is full{cause if is_cause else ''}", _MAKE_ROOM
+    elif size_bytes and free_bytes < min(_LITTLE_ROOM_BYTES, _LITTLE_ROOM_SHARE * size_bytes):
+        left = f"{free_bytes // _MIB:,} of {size_bytes // _MIB:,} MiB are free"
+        yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _MAKE_ROOM
     if status.get("memory_full"):
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
         yield "memory_full", message, "Delete small files or purge kept versions, or give the server more memory."

@@ -27,6 +27,10 @@ def backup(date: str | None, age_max_seconds: int = DAY) -> dict[str, Any]:
     return {"date": "2030-01-03T12:00:00.000000Z", "last_backup": date, "backup_age_max_seconds": age_max_seconds}
 
 
+def disk(free_mib: int, size_mib: int) -> dict[str, Any]:
+    return {"disk": {"free_bytes": free_mib << 20, "size_bytes": size_mib << 20}}
+
+
 CASES = [
     ({"leader": None}, "no_leader", "server 2 can't serve: no leader is known"),
     ({"leader": None, "failure": "no leader is known: why"}, "no_leader", "known: why"),
@@ -39,6 +43,9 @@ CASES = [
     ({"read_only": True}, "read_only", "refuses changes"),
     ({"disk_full": True}, "disk_full", "the disk of server 2 is full"),
     ({"disk_full": True, "bytes": 1 << 20, "space": {"kept_bytes": 5 << 20}}, "disk_full", "than the files (5 MiB)"),
+    ({"disk_full": True, **disk(0, 300)}, "disk_full", "the disk of server 2 is full"),
+    (disk(8, 300), "disk_nearly_full", "the disk of server 2 is nearly full: 8 of 300 MiB are free"),
+    (disk(10_000, 1_000_000), "disk_nearly_full", "10,000 of 1,000,000 MiB"),
     ({"memory_full": True}, "memory_full", "refuses changes"),
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
     ({"refusals": [{"id": 3, "why": "bad certificate"}]}, "peer_refused", "to server 3: bad certificate"),
@@ -76,6 +83,9 @@ def test_every_kind_has_a_case() -> None:
         certificate(31 * DAY, 3650 * DAY),
         certificate(10 * DAY, 30 * DAY),
         certificate(4, 12),
+        disk(31, 300),
+        disk(11_000, 1_000_000),
+        {"disk": {"free_bytes": None, "size_bytes": None}},
         backup(None),
         backup("2030-01-02T12:01:00.000000Z"),
         backup("2020-01-01T00:00:00.000000Z", 0),
