@@ -31,6 +31,7 @@ SEVERITIES: Final = {
     "disk_nearly_full": WARNING,
     "content_damaged": WARNING,
     "peer_refused": WARNING,
+    "duplicate_server": WARNING,
     "certificate_refused": WARNING,
     "certificate_expiring": WARNING,
     "clock_skew": WARNING,
@@ -165,6 +166,10 @@ def _peers(status: Status, server: str) -> _Found:
     for refusal in status.get("refusals", ()):
         message = f"{server} can't connect to server {refusal['id']}: {refusal['why']}"
         yield "peer_refused", message, "Compare the certificates, releases and configurations of the two servers."
+    for each in status.get("duplicates", ()):
+        message = f"server {each['id']} runs twice, at {' and '.join(each['addresses'])}, which can lose changes"
+        advice = "Stop the copy now, and move its directory away. A further machine needs an id of its own."
+        yield "duplicate_server", message, advice
 
 
 def _certificates(status: Status, server: str) -> _Found:

@@ -137,7 +137,16 @@ async def serve(
         access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
         blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
-        backend = ClusterBackend(config, node, store, blobs, runtime, _wall_us, certificates=encryption.status)
+        backend = ClusterBackend(
+            config,
+            node,
+            store,
+            blobs,
+            runtime,
+            _wall_us,
+            certificates=encryption.status,
+            duplicates=transport.duplicates,
+        )
         admit, admitting = _admissions(config, node, store, runtime)
         service = Service(
             backend,

@@ -16,7 +16,7 @@ from raftnode.network.frames import (
     frame_head,
 )
 from raftnode.network.handshake import Hello
-from raftnode.network.links import Link, Poller
+from raftnode.network.links import Address, Link, Poller
 from raftnode.network.outbox import LARGE_BYTES_MIN, URGENT_BYTES_MAX, Outbox
 
 _PUMP_BYTES_MAX = 1024 * 1024
@@ -55,6 +55,7 @@ class Peer:
         "addresses",
         "attempts",
         "cluster_id",
+        "duplicate",
         "incoming",
         "link",
         "outbox",
@@ -79,6 +80,8 @@ class Peer:
         self.protocol_version: int | None = None
         """The version agreed on for ``link``."""
         self.incoming: Incoming | None = None
+        self.duplicate: tuple[float, list[str]] | None = None
+        """When two servers with this id last displaced each other, and their addresses."""
         self.cluster_id = 0
         """What the peer said in the latest handshake."""
         self.addresses = ""
@@ -206,3 +209,7 @@ class Incoming:
     peer: Peer
     link: Link
     decoder: FrameDecoder
+    address: Address | None
+    """Where the peer has said that it listens."""
+    displaced: Address | None
+    """The address of the open connection that this one has replaced."""

@@ -57,6 +57,8 @@ _log = logging.getLogger("raftnode.network.transport")
 
 _WARNINGS_MAX = 256
 """How many subjects to remember the last warning of."""
+_DUPLICATE_SECONDS = 10
+"""A server that still runs dials again well within this time."""
 
 
 class _RefusedError(Exception):
@@ -160,6 +162,14 @@ class Transport:
         said = {peer.server_id: peer.addresses for peer in self._peers.values() if peer.link or peer.incoming}
         said[self.identity.server_id] = self.identity.addresses
         return {server_id: addresses for server_id, addresses in said.items() if addresses}
+
+    def duplicates(self) -> list[dict[str, object]]:
+        """Return the ``id`` and the ``addresses`` of each peer that runs twice, such as on a cloned machine."""
+        return [
+            {"id": server_id, "addresses": peer.duplicate[1]}
+            for server_id, peer in sorted(self._peers.items())
+            if peer.duplicate is not None and trio.current_time() < peer.duplicate[0] + _DUPLICATE_SECONDS
+        ]
 
     def protocol_version(self, to: int) -> int | None:
         """Return the protocol version agreed on with a peer; None if it isn't connected."""
@@ -398,10 +408,17 @@ class Transport:
                 link.close()
 
     def _receive_on(self, link: Link, peer: Peer, hello: Hello) -> None:
-        if peer.incoming is not None:  # The peer noticed earlier than this server that the old connection broke.
-            self._close_incoming(peer.incoming)
+        address, old = peer_address(hello.addresses), peer.incoming
+        if old is not None:  # The peer noticed earlier than this server that the old connection broke.
+            self._close_incoming(old)
+            # A server that has moved displaces its old connection too, but the old address doesn't come back.
+            if address is not None and old.displaced == address != old.address:
+                both = sorted(map(str, (address, old.address)))
+                peer.duplicate = trio.current_time(), both
+                self._warn(f"server {peer.server_id} runs twice", f"it connects from {' and '.join(both)}")
         peer.greeted(hello)
-        peer.incoming = Incoming(peer, link, FrameDecoder(self.limits.message_bytes_max))
+        decoder = FrameDecoder(self.limits.message_bytes_max)
+        peer.incoming = Incoming(peer, link, decoder, address, None if old is None else old.address)
         self._poller.add(link, partial(self._receive, peer.incoming))
         if peer.link is None:
             peer.work.unpark_all()

@@ -72,10 +72,11 @@ class ClusterBackend:
         new_changes: Callable[..., PendingChanges] = PendingChanges,
         *,
         certificates: Callable[[], Sequence[Mapping[str, object]]] = list,
+        duplicates: Callable[[], Sequence[Mapping[str, object]]] = list,
     ) -> None:
         """``store`` is what the node's machine changes. ``wall_us`` reads the wall clock, for the dates of files.
 
-        The simulator passes ``new_changes`` to check every batch. ``certificates`` describes them for the status.
+        The simulator passes ``new_changes`` to check every batch. The other functions are for the status.
         """
         self.store: Final = store
         self.blobs: Final = blobs
@@ -86,6 +87,7 @@ class ClusterBackend:
         self.comparison: Final = Comparison(store, blobs, node, runtime)
         self._config: Final = config
         self._certificates: Final = certificates
+        self._duplicates: Final = duplicates
         self._node: Final = node
         self._runtime: Final = runtime
         self._last_index_at_start: Final = node.raft.log.last_index
@@ -301,7 +303,11 @@ class ClusterBackend:
         """Return the server's status."""
         usage = usage_of(self.answer_times, self._queries.status_times, self.disk, self.memory)
         status = status_of(self._config, self._node, self.store, self.blobs, self.clock_us(), self.memory, usage)
-        more = {"checkpoint": self.comparison.status(), "certificates": self._certificates()}
+        more = {
+            "checkpoint": self.comparison.status(),
+            "certificates": self._certificates(),
+            "duplicates": self._duplicates(),
+        }
         return with_problems({**status, **self.date.status(), **more}, as_typed)
 
     def directory_status(self) -> Mapping[str, object]:

@@ -16,7 +16,7 @@ from raftnode.network.links import Address, Link
 from raftnode.network.peer import TransportLimits
 from raftnode.network.transport import Transport
 from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX
-from tests.stage3_raftnode.network.transports import memory_members, receive, start
+from tests.stage3_raftnode.network.transports import Member, memory_members, receive, start
 
 
 def warnings(log: pytest.LogCaptureFixture) -> list[str]:
@@ -566,3 +566,26 @@ async def test_a_server_that_is_refused_for_its_version_is_not_told_that_it_was_
         await trio.sleep(5)
     assert "upgrade server 2" in members[1].transport.refusals[2]
     assert (removed_by, members[1].transport.not_member_for) == ([], set())
+
+
+@pytest.mark.parametrize("has_moved", [False, True], ids=["cloned", "moved"])
+async def test_a_server_that_runs_twice_is_reported(has_moved: bool, autojump_clock: MockClock) -> None:
+    def at(host: str) -> dict[str, Hello]:
+        return {"identity": Hello(cluster="demo", server_id=2, addresses=f'{{"peer": "{host}:9000"}}')}
+
+    async with trio.open_nursery() as nursery:
+        network, members = memory_members(2)
+        members[2].options |= at("2")
+        await start(nursery, members.values())
+        if has_moved:  # Nobody has closed the old machine's connections.
+            network.cut("1", "2")
+        copy = Member(2, members[2].peers, network.host("copy"), Address("copy", 9000), at("copy"))
+        await nursery.start(copy.run)
+        for seconds in (1, 12):
+            await trio.sleep(seconds)
+            found = members[1].transport.duplicates()
+            assert found == ([] if has_moved else [{"id": 2, "addresses": ["2:9000", "copy:9000"]}])
+        await copy.stop()
+        await trio.sleep(12)
+        assert members[1].transport.duplicates() == []
+        nursery.cancel_scope.cancel()
