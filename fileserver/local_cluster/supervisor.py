@@ -10,10 +10,13 @@ and says how to stop them. It doesn't adopt them: they may have another version 
 
 from __future__ import annotations
 
+import errno
 import os
 import shlex
 import signal
-from collections.abc import AsyncIterator, Callable
+import socket
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -25,7 +28,7 @@ from fileserver.host import shutdown
 from fileserver.host.programs import how_it_ended, program
 from fileserver.local_cluster import registry
 from fileserver.local_cluster.certificates import client_files
-from fileserver.local_cluster.directory import CONFIG_NAME, PID_NAME, already_running, last_line
+from fileserver.local_cluster.directory import CONFIG_NAME, PID_NAME, Unusable, already_running, last_line
 from fileserver.local_cluster.launcher import LocalCluster
 from fileserver.local_cluster.processes import Process, wait_for_end
 from fileserver.local_cluster.readiness import POLL_SECONDS, wait_until_ready
@@ -62,11 +65,15 @@ async def supervise(
         The exit status: 0 after a clean stop; 1 if the cluster never got ready, or a server had to be killed.
 
     Raises:
-        Unusable: another process has started the cluster since it was prepared.
+        Unusable: another process has started the cluster since it was prepared, or one on the same ports.
         OSError: the directory isn't writable.
     """
     try:
-        with pidfile.held(directory / PID_NAME), trio.open_signal_receiver(*shutdown.stop_signals()) as signals:
+        with (
+            pidfile.held(directory / PID_NAME),
+            _ports_claimed(config),
+            trio.open_signal_receiver(*shutdown.stop_signals()) as signals,
+        ):
             supervisor = _Supervisor(LocalCluster(config, directory), report)
             try:
                 async with trio.open_nursery() as nursery:
@@ -80,6 +87,23 @@ async def supervise(
             return 0 if is_clean else 1
     except pidfile.AlreadyRunning as error:
         raise already_running(error) from error
+
+
+@contextmanager
+def _ports_claimed(config: ClusterConfig) -> Iterator[None]:
+    """Keep other supervisors off the cluster's ports, which look free until the servers have started. Raises Unusable.
+
+    Otherwise the servers of two directories could form one cluster, or those of one could answer for the other. Each
+    claim is the name of an abstract socket, which ends with the process. Systems other than Linux go without.
+    """
+    with ExitStack() as stack:
+        for address in (server.client for server in config.servers):
+            try:
+                stack.enter_context(socket.socket(socket.AF_UNIX)).bind(f"\0quintet {address}")
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE:
+                    raise Unusable(f"{address}: port {address.port} is in use by another local cluster") from error
+        yield
 
 
 class _Supervisor:

@@ -6,8 +6,10 @@ import signal
 from pathlib import Path
 
 import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
 
-from fileserver.local_cluster.directory import Request, prepare
+from fileserver.local_cluster.directory import Request, Unusable, prepare
 from fileserver.local_cluster.supervisor import supervise
 from fileserver.server.directory import pidfile
 from tests.support.ports import free_cluster
@@ -35,3 +37,16 @@ async def test_a_server_that_another_user_has_restarted_is_reported_and_left(
 
     assert await supervise(config, tmp_path, report, lambda: None) == 1
     assert said[-2:] == ["stopping", "server 1 can't be stopped: Operation not permitted"]
+
+
+async def test_a_cluster_that_is_still_starting_has_its_ports(tmp_path: Path) -> None:
+    config, first, second = free_cluster(1), tmp_path / "first", tmp_path / "second"
+    said: list[str] = []
+    for directory in (first, second):
+        prepare(directory, Request(), lambda _: config)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(supervise, config, first, said.append, lambda: None)
+        await wait_all_tasks_blocked()
+        with pytest.raises(Unusable, match="is in use by another local cluster"), trio.fail_after(20):
+            await supervise(config, second, said.append, lambda: None)
+        nursery.cancel_scope.cancel()
