@@ -110,6 +110,21 @@ def test_the_last_intact_copy_is_needed() -> None:
     assert verdict(DAMAGED, DAMAGED, DAMAGED, without=[1]).obstacles == [], "nothing more can be lost"
 
 
+@pytest.mark.parametrize(
+    ("old_ids", "leader", "is_rival"), [((1, 2), 2, True), ((1, 2), None, False), ((2,), 2, False)]
+)
+def test_the_cluster_that_recover_has_left_must_not_serve(
+    old_ids: tuple[int, ...], leader: int | None, is_rival: bool
+) -> None:
+    def row(server_id: int, ids: Collection[int], leader: int | None) -> Row:
+        servers = [{"id": each, "client": f"host:{each}", "voter": True, "alive": True} for each in ids]
+        status = {"id": server_id, "cluster": "c", "cluster_id": str(server_id), "leader": leader, "servers": servers}
+        return Row(Address("host", server_id), status | {"term": 5, "applied_index": 90}, server_id)
+
+    obstacles = judge([row(1, [1], 1), row(2, old_ids, leader)], 90).obstacles
+    assert [each.startswith("host:2 serves another cluster") for each in obstacles] == [True] * is_rival
+
+
 def test_a_standalone_server(alone: Address) -> None:
     health = "fs", "--servers", str(alone), "health"
     done = invoke(*health, "--json", "--wait", "1m")

@@ -49,7 +49,7 @@ def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ())
         else [_why_silent(member, rows)]
         for server_id, member in members.items()
     }
-    reasons = [why for each in unfit.values() for why in each]
+    reasons = [why for each in unfit.values() for why in each] + [*_rivals(rows, newest)]
     if without:
         obstacles = [*_why_needed(without, members, statuses, unfit)]
     else:
@@ -68,6 +68,20 @@ def _of_one_cluster(rows: Sequence[Row]) -> list[Status]:
         for each in answers
         if each["cluster"] == answers[0]["cluster"] and each.get("cluster_id") in (None, cluster_id)
     ]
+
+
+def _rivals(rows: Sequence[Row], ours: Status) -> Iterator[str]:
+    """Yield the servers of a working cluster that counts a member as its own, like the one that `recover` has left."""
+    addresses, same = {each["client"] for each in ours["servers"]}, _of_one_cluster(rows)
+    for row in rows:
+        if isinstance(row.status, str) or row.status in same or row.status["leader"] is None:
+            continue
+        theirs = {each["id"]: each["client"] for each in row.status["servers"]}
+        if theirs.get(row.status["id"]) not in addresses and not addresses.isdisjoint(theirs.values()):
+            yield (
+                f"{row.address} serves another cluster that shares a member with this one, so clients may use either. "
+                "After `recover`, stop the servers of the old cluster, and move their directories away."
+            )
 
 
 def _why_silent(member: Status, rows: Sequence[Row]) -> str:
