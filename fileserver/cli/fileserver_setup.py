@@ -183,6 +183,7 @@ def join(
         if config := prepared(directory):
             if pin_of(_authority(config)) != token.pin:
                 raise SetupError(f"{directory} has a server of another cluster: move it away, or choose another --dir")
+            joining.check_membership(config, token)
             if replaces not in (None, config.replaces, config.servers[0].server_id):
                 how = as_typed(f"bin/fs members remove {replaces}")
                 raise SetupError(

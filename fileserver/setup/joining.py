@@ -12,6 +12,7 @@ import ssl
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -66,6 +67,33 @@ def join(
             data_directory(config), Members(parse_document(welcome["members"]), welcome["members_index"])
         )
     return config
+
+
+def check_membership(config: ClusterConfig, token: JoinToken) -> None:
+    """Check that a prepared server belongs to the token's cluster, as far as that answers. Raises SetupError.
+
+    The authority doesn't prove it, since a cluster that ``recover`` has made shares that with the old one.
+    """
+    try:
+        servers, context = _verified(token)
+    except SetupError:
+        return
+
+    def ask(server: Address) -> Mapping[str, Any]:
+        with suppress(ClientError), Client(server, timeout_seconds=CONNECT_SECONDS, tls=context) as client:
+            return client.status()
+        return {}
+
+    with ThreadPoolExecutor(len(servers)) as threads:
+        statuses = [each for each in threads.map(ask, servers) if each.get("cluster_id")]
+    own_id, cluster_id = config.servers[0].server_id, identity.read_cluster_id(data_directory(config))
+    ours = [each for each in statuses if cluster_id in (0, int(each["cluster_id"], 16))]
+    leaders = [each for each in ours if each["leader"] == each["id"]]
+    if (statuses and not ours) or any(own_id not in [it["id"] for it in each["servers"]] for each in leaders):
+        raise SetupError(
+            f"server {own_id} in {config.directory} isn't a member of the token's cluster, which was recovered or has "
+            "removed it: stop the server, and move the directory away first"
+        )
 
 
 def _without_files(tls: Mapping[str, Any]) -> dict[str, Any]:

@@ -194,6 +194,7 @@ def test_machines_join_at_once_and_one_that_never_starts_delays_nobody(site, mon
     assert join(by_id[3]) == 3
     assert site.fs(first, "members", "remove", "2").returncode == 0
     first.wait_for_voters(1, 3, 4)
+    assert "isn't a member of the token's cluster" in one_line(by_id[2].prepare("join", site.invite(first)))
 
 
 def test_a_bad_week(site):
@@ -264,9 +265,11 @@ def test_machines_join_again_after_a_lost_majority(site):
     assert [each["voter"] for each in second.status()["servers"]] == [True, True]
     first.kill()
     second.kill()
-    shutil.rmtree(first.directory)
     assert "use bin/fileserver join there" in invoke("fileserver", "recover", second.directory, "--yes").stdout.decode()
     second.start()
-    assert first.prepare("join", site.invite(second)).returncode == 0
+    token = site.invite(second)
+    assert "isn't a member of the token's cluster" in one_line(first.prepare("join", token))
+    shutil.rmtree(first.directory)
+    assert first.prepare("join", token).returncode == 0
     first.start()
     second.wait_for_voters(2, 3)
