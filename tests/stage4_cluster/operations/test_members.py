@@ -144,6 +144,8 @@ async def test_a_replaced_server_that_was_down_ends_when_it_returns(make_cluster
         return (cluster.place(3) / "birth-mark").exists()
 
     await eventually("server 3 knows which cluster it belongs to", knows_cluster)
+    change(cluster, (1, 2), "replace", "3", f"127.0.0.1:{cluster.port(5)}")  # The wrong address.
+    assert "with votes of 1, 2, 3," in change(cluster, (1, 2), "remove", "4")
     cluster.kill(3)
     said = change(cluster, (1, 2), "replace", *pairs(cluster, 3)[:1], f"127.0.0.1:{cluster.port(4)}")
     assert "now start server 4" in said

@@ -134,13 +134,21 @@ def add(context: click.Context, pairs: Sequence[str], no_vote: bool) -> None:
 @click.argument("ids", nargs=-1, required=True, type=click.IntRange(1), metavar="ID...")
 @click.pass_context
 def remove(context: click.Context, ids: Sequence[int]) -> None:
-    """Remove servers, which shut down then."""
+    """Remove servers, which shut down then.
+
+    Removing all that are still joining calls off a replacement, so the servers that they were to replace stay.
+    """
 
     def edit(servers: Servers, voters: dict[int, ServerConfig], learners: dict[int, ServerConfig]) -> None:
         for server_id in ids:
             _check_is_member(server_id, servers)
             voters.pop(server_id, None)
             learners.pop(server_id, None)
+        joining = {server_id for server_id, server in servers.items() if _vote(server) == "joining"}
+        if joining and joining <= set(ids):
+            for server_id, server in servers.items():
+                if _vote(server) == "leaving" and server_id not in ids:
+                    voters[server_id] = _config_of(server)
 
     _change(context, edit)
 
