@@ -308,7 +308,7 @@ class Revert:
 class RevertAll:
     """Make the files with a prefix what they were at a version. The result is the number of files that change.
 
-    These files never expire afterwards.
+    These files never expire afterwards. The files of locks are neither brought back nor deleted.
     """
 
     name: Name

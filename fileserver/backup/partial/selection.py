@@ -19,6 +19,7 @@ from fileserver.backup.sources import DirectorySource, Source
 from fileserver.client import ProtocolError
 from fileserver.model.contents import bytes_of, loaded_pieces
 from fileserver.model.files import File, Name
+from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.names import name_of, path_of
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
@@ -83,7 +84,7 @@ class Selection:
         for name, file in _files_in(dump):
             if not left:
                 return
-            if SEPARATOR not in name and (target := self._choice.target_of(name)):
+            if SEPARATOR not in name and not is_live_lock(file) and (target := self._choice.target_of(name)):
                 left -= 1
                 yield self._entry(target, file, dump)
 
@@ -92,6 +93,8 @@ class Selection:
         for name, file in _files_in(dump):
             if SEPARATOR in name:
                 self.has_kept_versions |= bool(self._choice.target_of(name.partition(SEPARATOR)[0]))
+                continue
+            if is_live_lock(file):  # It would name a holder that has gone, or displace the present one.
                 continue
             while stems and not name.startswith(stems[-1]):
                 stems.pop()

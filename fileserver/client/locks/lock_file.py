@@ -12,6 +12,7 @@ import math
 from typing import Final
 
 from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch
+from fileserver.model.lock_marks import LOCK_MARK
 
 RENEWALS: Final = 5
 """How often a lease is renewed in the time that it lasts."""
@@ -42,7 +43,7 @@ class LockFile:
         """Return the request that acquires the lock, or renews it once it is acquired. Send one at a time."""
         self._requested_at = now
         if not self.version:
-            return Proposal((Cas(self.name, self._holder, 0, self.seconds),))
+            return Proposal((Cas(self.name, self._holder, 0, self.seconds, (LOCK_MARK,)),))
         return Proposal((Check(self.name, self.version), Touch(self.name, self.seconds)), is_transaction=True)
 
     def granted(self, result: int) -> None:

@@ -17,6 +17,7 @@ from fileserver.client.core.driver import Driver
 from fileserver.client.core.messages import Reply, expect, files_in
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
 from fileserver.model.commands import Delete, Proposal, Touch, Write
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.requests import Request
@@ -54,8 +55,9 @@ class Place:
         """Go to the end of the queue, unless the cluster refuses that, for example because of a quota."""
         self.entry = self.entry or self._prefix + self._driver.random_bytes(_RANDOM_BYTES).hex().encode()
         renew_at = self._next_renewal()
+        write = Write(self.entry, b"", self._seconds, (LOCK_MARK,))
         try:
-            self.version = expect(int, await self._call(Proposal((Write(self.entry, b"", self._seconds),))))
+            self.version = expect(int, await self._call(Proposal((write,))))
             self.renew_at = renew_at
         except BadRequestError:
             self.forget()

@@ -1,4 +1,4 @@
-"""Makes a folder what it was, except for files that are excluded or unknown.
+"""Makes a folder what it was, except for locks and for files that are excluded or unknown.
 
 The command `RevertAll` takes a whole folder of limited size. In all other cases, the client compares two listings and
 reverts each file that differs.
@@ -24,6 +24,7 @@ from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
+from fileserver.model.lock_marks import after_revert
 from fileserver.model.names import path_of
 from fileserver.model.queries import Info, ListFiles, MayWrite, Read
 
@@ -94,7 +95,8 @@ async def compare(
         is_doubtful = name.startswith(unknown.prefixes) or meant.covers(relative(name))
         if name not in old and is_doubtful and not await _was_absent(session, name, version):
             continue
-        if not await _is_same(session, difference := Difference(name, old.get(name), new.get(name))):
+        difference = Difference(name, after_revert(old.get(name), new.get(name)), new.get(name))
+        if difference.old is not difference.new and not await _is_same(session, difference):
             differences.append(difference)
     _refuse_clashes(old.keys(), new.keys(), differences)
     return differences, unknown

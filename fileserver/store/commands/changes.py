@@ -46,6 +46,7 @@ from fileserver.model.files import (
     deadline_after,
 )
 from fileserver.model.keeping.kept import RuleState
+from fileserver.model.lock_marks import after_revert
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
@@ -348,14 +349,17 @@ class Changes:
             kept.put(row._replace(attributes=attributes))
 
     def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
-        """Return the files with a prefix that were different at a version, as they were then."""
+        """Return the files with a prefix that were different at a version, as they were then, except for locks."""
         self._authorize(prefix, self.rights.write)
         past = Past(self._state)
         if error := past.nonexistent(at) or past.unknown((prefix,), at):
             raise Refused(error)
         if (files := (yield from past.differences(prefix, at, BY_PREFIX_FILES_MAX))) is None:
             raise Refused(Invalid(Reason.TOO_MANY_CHANGED, (BY_PREFIX_FILES_MAX,)))
-        return files
+        if self._state.cluster_version < VERSION_4:
+            return files
+        pairs = ((name, then, self._lookup(name)) for name, then in files)
+        return [(name, file) for name, then, now in pairs if (file := after_revert(then, now)) is not now]
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""

@@ -309,3 +309,13 @@ def test_large_content_is_streamed_and_arrives_whole_or_not_at_all(
         else:
             writer.restore(Disturbed(source, Choice(b"huge", b"huge")))
     assert client.read("huge").content == (LARGE * 8 if is_interrupted else b"theirs")
+
+
+def test_a_lock_of_the_backup_does_not_displace_the_present_holder(fs: Run, client: Client, tmp_path: Path) -> None:
+    client.write("jobs/list", "x")
+    with client.election("jobs/leader", "earlier"), client.lock("jobs/released"):
+        assert fs("backup", tmp_path / "file").returncode == 0
+    with client.election("jobs/leader", "present") as term:
+        done = fs("restore", tmp_path / "file", "--only", "jobs/", "--overwrite")
+        assert (done.returncode, done.stdout) == (0, b"0 restored, 1 unchanged\n")
+        assert client.stat("jobs/leader").version == term.version

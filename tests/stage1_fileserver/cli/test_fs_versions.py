@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.cli.fs_commands.instants import parse_when
-from fileserver.client import Client, DeniedError, NoSuchFileError, UnknownPastError
+from fileserver.client import Client, DeniedError, LockHeldError, NoSuchFileError, UnknownPastError
 from fileserver.client.session import run
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, MarkDeleted, Proposal, SetLifecycle
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
@@ -406,3 +406,19 @@ def test_versions_says_where_those_before_a_rename_are(fs, client):
     for name, former in {"new/a": "old/a", "new/b": "old/b", "c": "new/b"}.items():
         assert fs("versions", f"moved/{name}").stderr.decode().endswith(f"versions moved/{former}\n")
     assert not fs("versions", "moved/old/a").stderr
+
+
+@pytest.mark.parametrize(("folder", "options"), [("locked/", ()), ("locked2/", ("--exclude", "*.tmp"))])
+def test_a_revert_leaves_locks_and_their_queues_alone(fs, client, folder, options):
+    client.keep(folder)
+    with client.lock(f"{folder}earlier"):
+        with pytest.raises(LockHeldError), client.lock(f"{folder}earlier", wait_seconds=0.1):
+            pass
+        # A waiter has joined and left, unless the machine was too slow for that.
+        at = max(each.version for each in client.log(folder) if each.what == "write")
+    client.write(f"{folder}mistake", "x")
+    with client.lock(f"{folder}held"):
+        done = fs("revert", "-r", folder, "--at", str(at), *options)
+        assert [*contents(client, folder)] == ["held"]
+    assert f"belongs to a lock: {folder}held\n".encode() in done.stderr
+    assert b"will expire" not in done.stderr

@@ -37,6 +37,7 @@ from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KE
 from fileserver.model.files import FOLDER, VERSION_MAX, File
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
 from fileserver.model.settings import ClusterSettings
@@ -413,6 +414,28 @@ def test_a_revert_is_one_transaction_that_moves_no_content_and_can_be_undone(sto
     assert (state_at(store, b"s/", 8), store.sealer.next_number) == (before, blob_number)
     assert not store.lookup(b"s/a").deadline_us
     assert (run(store, propose(RevertAll(b"s/", 7))), state_at(store, b"s/", store.version)) == ([3], after)
+
+
+@pytest.mark.parametrize(
+    ("cluster_version", "left"),
+    [
+        (3, {b"s/data": b"old", b"s/released": b"old", b"s/retaken": b"old", b"s/overwritten": b"old"}),
+        (4, {b"s/data": b"old", b"s/retaken": b"new", b"s/taken": b"new"}),
+    ],
+)
+def test_a_revert_neither_brings_back_nor_deletes_a_lock(cluster_version, left):
+    def lock(name, holder, seconds=10):
+        return propose(Write(name, holder, seconds, (LOCK_MARK,)))
+
+    store = new_store(cluster_version=cluster_version)
+    run(store, keep(), write(b"s/data", b"old"))
+    run(store, *(lock(name, b"old") for name in (b"s/released", b"s/retaken", b"s/overwritten")))
+    at = store.version
+    run(store, *(lock(name, b"new") for name in (b"s/data", b"s/retaken", b"s/taken")))
+    run(store, delete(b"s/released"), write(b"s/overwritten", b"new"), lock(b"s/copy", b"new", 0))
+    run(store, propose(RevertAll(b"s/", at)))
+    names = b"s/data", b"s/released", b"s/retaken", b"s/overwritten", b"s/taken", b"s/copy"
+    assert {name: file.content for name in names if (file := store.lookup(name))} == left
 
 
 def test_a_revert_that_is_impossible_changes_nothing(store, monkeypatch):

@@ -29,13 +29,14 @@ from fileserver.client import (
 )
 from fileserver.client.past import Located, is_folder_name, locate
 from fileserver.client.reverting import refuse_clash, revert_version
-from fileserver.client.session import expect, run
+from fileserver.client.session import expect, files_in, run
 from fileserver.client.sync.exclusions import Exclusions, IgnoreFile
 from fileserver.client.sync.pattern_mistakes import MistakenPatternError
 from fileserver.client.sync.revert import TRANSACTION_FILES, Difference, compare, revert_files
 from fileserver.model.answers import Details
 from fileserver.model.errors import Reason
-from fileserver.model.queries import Info
+from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.queries import Info, ListFiles
 
 _END_OF_TIME: Final = datetime(9999, 1, 1, tzinfo=UTC)
 
@@ -71,8 +72,9 @@ def revert(
     """Bring back an earlier version of a file or folder.
 
     A file gets the content and attributes that it had then and a new version, which is printed. Its expiry stays the
-    same. With -r, files that didn't exist then are deleted, and those that are brought back never expire. Up to 5,000
-    changed files are reverted at one instant (500 if others are excluded or skipped), and more in parts.
+    same. With -r, files that didn't exist then are deleted, and those that are brought back never expire. Locks are
+    left alone. Up to 5,000 changed files are reverted at one instant (500 if others are excluded or skipped), and more
+    in parts.
 
     A version that only the history has is written again, and the exit status is 3 if somebody else changes the file at
     the same moment.
@@ -165,9 +167,7 @@ def _revert_folder(context: click.Context, client: Client, then: Located, option
             warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
         count = run(revert_files(client.session, folder, differences))
     with suppress(ClientError):
-        if expiring := [each.name for each in client.list(folder) if each.expires_in_seconds]:
-            advice = f"if that is part of the damage, run {command_line(context, 'touch', _shown(expiring[0]), '0')}"
-            warn(f"warning: {len(expiring):,} of the files will expire; {advice}")
+        _report_expiring(context, client, folder)
     if not count:
         warn(f"nothing was changed: the {'files' if is_whole else 'other files'} are as they were then")
         return
@@ -176,6 +176,19 @@ def _revert_folder(context: click.Context, client: Client, then: Located, option
         if unknown and (is_whole or {*unknown.names} & {each.name for each in differences}):
             undo = "that can't be undone, because no rule has kept all that it replaced"
     warn(f"reverted {count:,} file{'s' * (count != 1)}; {undo}")
+
+
+def _report_expiring(context: click.Context, client: Client, folder: bytes) -> None:
+    """Name each lock, since any writer can mark a file as one, and warn of other files that expire."""
+    expiring = []
+    for name, file in files_in(run(client.session.call(ListFiles(folder, with_details=True)))):
+        if is_live_lock(file):
+            warn(f"left alone, because it belongs to a lock: {_shown(name)}")
+        elif file.deadline_us:
+            expiring.append(name)
+    if expiring:
+        advice = f"if that is part of the damage, run {command_line(context, 'touch', _shown(expiring[0]), '0')}"
+        warn(f"warning: {len(expiring):,} of the files will expire; {advice}")
 
 
 def _revert_at_once(client: Client, then: Located) -> int | None:

@@ -54,6 +54,7 @@ from fileserver.model.file_locks import Mode, parse_spans
 from fileserver.model.files import Attributes, flags_of
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
@@ -795,10 +796,13 @@ class FilesModel:
         ):
             return Gone(oldest)
         files, before = self.files_at(command.name, command.at), self.version
+        knows_locks = self.cluster_version >= 4
         for name in sorted({*files, *self._names_with(command.name)}, key=unescaped):
             then, now = files.get(name), self.past[name][-1]
-            if then is None:
-                self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
+            if then is None or (knows_locks and LOCK_MARK in then.attributes):
+                is_held = knows_locks and now.deadline_us and LOCK_MARK in now.attributes
+                if now.version and not is_held and not (then and then.is_like(now)):
+                    self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
             elif not (now.version and then.is_like(now)):
                 self._revert(index, name, then, 0)
         return self.version - before

@@ -1,0 +1,28 @@
+"""The attribute that tells the files of locks, elections and their queues from data.
+
+Such a file stands for a running process, so undoing changes to data must neither bring it back nor take it away. Its
+expiry can't tell it apart, because kept versions have none, and because an expiry may be part of the damage.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fileserver.model.files import File
+
+LOCK_MARK: Final = ("quintet-lock", "1")
+
+
+def is_live_lock(file: File) -> bool:
+    """Return whether a current file is a lock or a place in its queue. A copy has the mark too, but never expires."""
+    return bool(file.deadline_us) and LOCK_MARK in file.attributes
+
+
+def after_revert(then: File | None, now: File | None) -> File | None:
+    """Return what a name has once its folder is reverted: ``then``, ``now``, or None for no file.
+
+    The store applies this rule, so any change to the result needs a cluster version.
+    """
+    if then is not None and LOCK_MARK not in then.attributes:
+        return then
+    return now if now is not None and is_live_lock(now) else None
