@@ -91,7 +91,7 @@ def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[st
     signals: list[int] = []
 
     def forward(number: int, _frame: FrameType | None) -> None:
-        if not group or number != signal.SIGINT:  # The terminal sends ^C to both.
+        if not group or number not in (signal.SIGINT, signal.SIGQUIT):  # The terminal sends these to both.
             signals.append(number)
 
     guard.adopt_orphans()

@@ -27,7 +27,9 @@ POLL_SECONDS: Final = 0.05
 TERMINATE_AT: Final = 0.3
 KILL_AT: Final = 0.1
 """The fractions of the lease that are left when processes get SIGTERM and SIGKILL."""
-FORWARDED: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_FOR_COMMAND_ONLY: Final = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+"""Daemons take these as orders, such as to reopen their logs. They would kill a daemon's children."""
+FORWARDED: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, *_FOR_COMMAND_ONLY)
 
 RENEWED: Final = "renewed"
 SIGNAL: Final = "signal"
@@ -141,7 +143,7 @@ class _Guard:
                 self._ends_at = number
             elif kind == SIGNAL:
                 with suppress(ProcessLookupError, PermissionError):
-                    os.kill(command_id if self._group else -command_id, number)
+                    os.kill(command_id if self._group or number in _FOR_COMMAND_ONLY else -command_id, number)
             else:
                 return LOST, 0
 

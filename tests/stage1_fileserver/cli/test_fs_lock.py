@@ -105,6 +105,25 @@ def test_signals_reach_the_command(fs: Run, alone: Address) -> None:
     assert fs("stat", "job").returncode == 1
 
 
+def test_orders_for_a_daemon_reach_it_and_spare_its_children(alone: Address) -> None:
+    script = 'for s in USR1 USR2 QUIT; do trap "echo $s" $s; done; sleep 60 & echo $!; until wait $!; [ $? = 143 ]'
+    script += "; do :; done"
+    command = ["fs", "--servers", str(alone), "lock", "job", "--", "sh", "-c", script]
+    with Process(
+        [sys.executable, "-m", "fileserver.cli", *command],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        preexec_fn=lambda: signal.signal(signal.SIGQUIT, signal.SIG_DFL),  # A shell's background jobs ignore it.
+    ) as process:
+        assert process.stdout is not None
+        child = int(process.stdout.readline())
+        for name in "USR1", "USR2", "QUIT":
+            process.send_signal(signal.Signals[f"SIG{name}"])
+            assert process.stdout.readline() == f"{name}\n".encode()
+        os.kill(child, signal.SIGTERM)
+        assert process.wait(timeout=60) == 0
+
+
 STUBBORN = """
 trap '' TERM HUP
 exec 9>>"$0"
