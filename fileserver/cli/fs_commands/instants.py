@@ -48,8 +48,8 @@ class _When(click.ParamType[int | datetime]):
             when = parse_when(value.strip()) if isinstance(value, str) else check_when(value)
         except ValueError as error:
             self.fail(f"{error}.", param, ctx)
-        if isinstance(when, datetime) and timedelta(minutes=1) < when - datetime.now(UTC) < timedelta(days=1):
-            warn(f"warning: {when.isoformat(' ')} is still to come, so it means the present; check the day and zone")
+        if isinstance(when, datetime) and when - datetime.now(UTC) > timedelta(minutes=1):
+            warn(f"warning: {when.isoformat(' ')} is still to come, so it means the present; check the date and zone")
         return when
 
 

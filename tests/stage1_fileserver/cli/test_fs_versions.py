@@ -422,3 +422,12 @@ def test_a_revert_leaves_locks_and_their_queues_alone(fs, client, folder, option
         assert [*contents(client, folder)] == ["held"]
     assert f"belongs to a lock: {folder}held\n".encode() in done.stderr
     assert b"will expire" not in done.stderr
+
+
+@pytest.mark.parametrize("days", [0.1, 365])
+def test_a_date_that_is_still_to_come_gets_a_warning(fs, client, days):
+    client.keep("future/")
+    client.write("future/f", "x")
+    done = fs("read", "future/f", "--at", (datetime.now(UTC) + timedelta(days)).isoformat())
+    assert (done.returncode, done.stdout) == (0, b"x")
+    assert b"is still to come, so it means the present" in done.stderr
