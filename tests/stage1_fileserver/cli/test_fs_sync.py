@@ -700,3 +700,13 @@ def test_put_of_what_another_program_wrote_pushes_out_no_version(fs, client):
     client.stop_keeping("written/")
     client.delete("written/a")
     assert kept == [old]
+
+
+@pytest.mark.usefixtures("fs")
+def test_a_log_on_a_full_disk_stops_neither_the_transfer_nor_the_command(client: Client, running: Server) -> None:
+    client.write("t/a", "x")
+    with Path("/dev/full").open("wb") as log:
+        command = command_for(running, "get", "--json", "t/", "out", "--exec", "cp out/a seen")
+        done = subprocess.run(command, stdout=log, stderr=subprocess.PIPE, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (6, b"the output is incomplete: No space left on device\n")
+    assert Path("seen").read_text() == "x"

@@ -13,7 +13,7 @@ from fileserver.backup.partial.writing import Writer
 from fileserver.backup.sources import Place, opened
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.connection import connected
-from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
+from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import looks_misplaced, why_odd
 from fileserver.cli.fs_commands.json_output import print_json
@@ -97,6 +97,8 @@ def restore_only(
         sys.exit(EXIT_STATUS[IncompleteError])
     if report.counts["skipped"]:
         sys.exit(EXIT_STATUS[VersionError])
+    if report.has_lost_output:
+        sys.exit(EXIT_UNWRITABLE)
 
 
 def _why_nothing(choice: Choice, selection: Selection) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TextIO
 
-from fileserver.cli.common import discard_output
+from fileserver.cli.common import discard_output, explain
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client.sync.report import Action
 
@@ -33,6 +33,7 @@ class PrintedReport:
         self._bar: Progress | None = None
         self._files = self._done_files = 0
         self.shows_bar = is_terminal(sys.stderr)
+        self.has_lost_output = False
 
     def expect(self, files: int, size_bytes: int) -> None:
         """Show a new bar."""
@@ -125,9 +126,12 @@ class PrintedReport:
             return
         try:
             print(line, file=stream, flush=True)
-        except BrokenPipeError:  # A reader such as `head` has exited. The transfer has to go on.
+        except OSError as error:  # The transfer has to go on, and mustn't take this for the failure of a file.
             if stream is sys.stdout:
                 discard_output()
+                if not isinstance(error, BrokenPipeError):  # A reader such as `head` may exit.
+                    self.has_lost_output = True
+                    self.warn(f"the output is incomplete: {explain(error)}")
 
 
 def _text(path: bytes) -> str:

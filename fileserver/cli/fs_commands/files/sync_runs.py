@@ -18,7 +18,7 @@ import click
 
 from fileserver.cli.common import EXIT_UNUSABLE, fail, handled_signals
 from fileserver.cli.fs_commands.connection import client_options
-from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
+from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target, refuse_remote_target
 from fileserver.cli.fs_commands.instants import announce
@@ -201,7 +201,7 @@ class _Run:
             status, message = anyio.run(main)
         if message:
             fail(message, status)
-        sys.exit(status)
+        sys.exit(status or (EXIT_UNWRITABLE if self.report.has_lost_output else 0))
 
     async def _copy_all(
         self, transfers: list[Transfer], copy: Callable[[Transfer], Awaitable[None]]
