@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
+import re
 import secrets
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -19,9 +21,13 @@ def new_file(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
         FileExistsError: there is such a file. With ``replace``, only if it isn't a regular file.
     """
     _check_free(path, replace)
-    temporary = path.with_name(f"{path.name[:50]}.{secrets.token_hex(4)}.part")
+    stem = path.name[:50]
+    _remove_abandoned(path.parent, stem)
+    temporary = path.with_name(f"{stem}.{secrets.token_hex(4)}.part")
     try:
         with open(temporary, "xb", opener=_open_privately) as file:
+            with suppress(OSError):  # Without locks, nothing counts as abandoned.
+                fcntl.flock(file, fcntl.LOCK_EX)
             yield file
             file.flush()
             os.fsync(file.fileno())
@@ -33,6 +39,17 @@ def new_file(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
             error.filename = str(path)
         raise
     flush_directory(path.parent)
+
+
+def _remove_abandoned(directory: Path, stem: str) -> None:
+    """Remove the temporary files of processes that were killed. An empty one may be about to get its lock."""
+    is_temporary = re.compile(rf"{re.escape(stem)}\.[0-9a-f]{{8}}\.part").fullmatch
+    with suppress(OSError):
+        for each in [it for it in directory.iterdir() if is_temporary(it.name)]:
+            with suppress(OSError), open(os.open(each, os.O_RDWR | os.O_NOFOLLOW), "rb") as file:
+                if os.fstat(file.fileno()).st_size:
+                    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    each.unlink()
 
 
 def _open_privately(path: str, flags: int) -> int:

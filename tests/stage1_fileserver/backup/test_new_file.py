@@ -25,6 +25,19 @@ def test_nothing_is_left_after_an_error(tmp_path: Path, error: type[BaseExceptio
     assert [*tmp_path.iterdir()] == []
 
 
+def test_the_remains_of_a_killed_process_are_removed_but_not_those_of_a_running_one(tmp_path: Path) -> None:
+    others = {"file.notes.part", "other.0123abcd.part"}
+    for name in "file.0123abcd.part", *others:
+        (tmp_path / name).write_bytes(b"x")
+    with new_file(tmp_path / "file", replace=True) as slow:
+        slow.write(b"slow")
+        slow.flush()
+        with new_file(tmp_path / "file", replace=True):
+            pass
+    assert {each.name for each in tmp_path.iterdir()} == {"file", *others}
+    assert (tmp_path / "file").read_bytes() == b"slow"
+
+
 def test_a_file_is_replaced_only_if_asked(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"old")
