@@ -72,8 +72,12 @@ async def _read_version(request: Request, upstream: Upstream, name: bytes, versi
     if request.method == "GET" and "range" not in request.headers and not has_conditions(request.headers):
         return await _read_whole(upstream, name, version)
     while True:
-        if (response := await _read_conditionally(request, upstream, name, version)) is not None:
-            return response
+        try:
+            if (response := await _read_conditionally(request, upstream, name, version)) is not None:
+                return response
+        except GoneError:  # Only a version that was asked for is gone for good.
+            if version is not None:
+                raise
 
 
 async def _read_whole(upstream: Upstream, name: bytes, version: int | None) -> Response:
