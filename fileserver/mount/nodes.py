@@ -17,6 +17,7 @@ Invariants
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
@@ -436,7 +437,7 @@ class NodeTable:
         """Forget all versions and identities, because the cluster was restored, recovered or replaced.
 
         Its files may be older than the nodes, or be others with the same identities. Directories go on by their names,
-        so that programs keep their working directories.
+        so that programs keep their working directories. Open files fail, because no event would reach them any more.
         """
         self._recent, self._less_recent = {}, {}
         self.answers.needed_version = 0
@@ -445,6 +446,9 @@ class NodeTable:
                 self._relist(node, node.name, FOLDER)
                 node.heard, node.entries_changed = 0, EntryChange(0, self._options.date_ns())
             else:
+                if node.handles and not (node.is_private or node.is_taken):
+                    node.failure = OSError(errno.ESTALE, "the cluster was restored or replaced")
+                    self._drop_content(node)
                 self.lose(node)
 
     def invalidate(self, node: Node) -> None:

@@ -118,7 +118,15 @@ def test_a_mount_goes_back_with_a_restored_cluster(
     def fs(command: str) -> None:
         assert invoke("fs", "--servers", *cluster.servers, command, tmp_path / "backup").returncode == 0
 
-    directory, files = make_mount().ready().path / "directory", {"edited": "the good content", "renamed": "content"}
+    def is_stale(descriptor: int) -> bool:
+        try:
+            os.pread(descriptor, 1, 0)
+        except OSError as error:
+            return error.errno == errno.ESTALE
+        return False
+
+    directory = make_mount().ready().path / "directory"
+    files = {"edited": "the good content", "renamed": "content", "same": "unchanged"}
     directory.mkdir()
     for name, content in files.items():
         (directory / name).write_text(content)
@@ -126,12 +134,15 @@ def test_a_mount_goes_back_with_a_restored_cluster(
     (directory / "edited").write_text("bad")
     (directory / "renamed").rename(directory / "elsewhere")
     assert (directory / "elsewhere").read_text() == "content"
-    cluster.kill()
-    shutil.rmtree(cluster.directory / "server-1")
-    (cluster.directory / "server-1").mkdir()
-    cluster.restart()
-    fs("restore")
-    until(lambda: (directory / "edited").stat().st_size == len(files["edited"]))
+    with (directory / "same").open("rb", buffering=0) as reader:
+        assert reader.read() == b"unchanged"
+        cluster.kill()
+        shutil.rmtree(cluster.directory / "server-1")
+        (cluster.directory / "server-1").mkdir()
+        cluster.restart()
+        fs("restore")
+        until(lambda: (directory / "edited").stat().st_size == len(files["edited"]))
+        until(lambda: is_stale(reader.fileno()))  # It would otherwise miss all later changes.
     assert {each.name: each.read_text() for each in directory.iterdir()} == files
 
 
