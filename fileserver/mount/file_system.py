@@ -268,7 +268,13 @@ class FileSystem:
 
     async def read_link(self, node: int) -> bytes:
         """Return the target of a symbolic link."""
-        target = await self._contents.read(self._nodes[node], 0, _LINK_BYTES_MAX + 1)
+        link = self._nodes[node]
+        target = await self._contents.read(link, 0, _LINK_BYTES_MAX + 1)
+        # The kernel finds a replaced link until the event arrives, and an open would then reach the former target.
+        if link.is_gone and (found := await self._remote.read(link.name, 0, _LINK_BYTES_MAX + 1)):
+            successor, content = found
+            if stat.S_ISLNK(self._nodes.preview(link.name, successor).mode):
+                target = content
         if len(target) > _LINK_BYTES_MAX:
             raise failure(errno.ENAMETOOLONG)
         return target

@@ -45,3 +45,15 @@ def test_a_working_directory_stays_usable_when_its_parent_is_renamed(a: Path, b:
     finally:
         os.close(work)
     assert (a / "new/inner/file").exists()
+
+
+@pytest.mark.parametrize(("is_link", "expected"), [(True, "new"), (False, "old")])
+def test_a_replaced_link_leads_where_its_successor_does(a: Path, b: Path, is_link: bool, expected: str) -> None:
+    (a / "current").symlink_to("old")
+    cached = os.open(b / "current", os.O_PATH | os.O_NOFOLLOW)  # This stands for a name that the kernel still has.
+    try:
+        (Path.symlink_to if is_link else Path.write_text)(a / "next", "new")
+        (a / "next").rename(a / "current")
+        assert os.readlink("", dir_fd=cached) == expected
+    finally:
+        os.close(cached)
