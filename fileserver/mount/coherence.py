@@ -6,7 +6,7 @@ import errno
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from fileserver.client.errors import ClientError, GoneError
+from fileserver.client.errors import ClientError, DeniedError, GoneError
 from fileserver.client.session import expect
 from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import EventPage
@@ -43,6 +43,8 @@ class Coherence:
         """The watcher's count at the last reset."""
         self._settled = 0
         """The kernel has dropped what the events up to this version have outdated."""
+        self._denial: tuple[str, float] | None = None
+        """Why the watch was last denied, and `confirmed_at` at that time."""
 
     @property
     def confirmed_at(self) -> float:
@@ -67,11 +69,19 @@ class Coherence:
         while True:
             try:
                 await self._watcher.receive(driver.now() + _CONFIRM_SECONDS)
-            except ClientError:  # The user may have lost a permission, which every other request reports as well.
+            except ClientError as error:
+                if isinstance(error, DeniedError):
+                    self._report_denial(error)
                 await driver.sleep(_CONFIRM_SECONDS)
             self._take_events()
             answers.trusted_until = max(answers.trusted_until, self.confirmed_at + _TRUST_SECONDS)
             self._update_trust()
+
+    def _report_denial(self, error: DeniedError) -> None:
+        """Say once why the whole folder is denied, since programs see only the error number."""
+        if self._denial != (denial := (str(error), self.confirmed_at)):
+            self._denial = denial
+            self._remote.report(f"calls fail with EACCES: {error}; check the user, and mount again if its token is new")
 
     async def end_trust_in_time(self) -> None:
         """Drop the caches whenever the proof is overdue, until cancelled. `follow` may be waiting for a server then."""

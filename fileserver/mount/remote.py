@@ -89,7 +89,7 @@ class Remote:
         """The instant that queries are about; None for the present."""
         self.skips_unknown = False
         """Whether files that aren't known at that instant count as missing."""
-        self._report: Final = report
+        self.report: Final = report
         self._timeout: tuple[float, str] = -math.inf, ""
         """When the last timeout ended, and its explanation."""
 
@@ -119,7 +119,7 @@ class Remote:
         translated = RequestError(error)
         if translated.is_outage:
             if started_at > self._timeout[0]:
-                self._report(f"calls fail with EIO: {error}; check the servers with the command status")
+                self.report(f"calls fail with EIO: {error}; check the servers with the command status")
             self._timeout = self.driver.now(), str(error)
         return translated
 

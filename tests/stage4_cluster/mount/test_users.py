@@ -14,6 +14,7 @@ from tests.support.mounts import (
     error_number,
     error_of,
     is_mounted,
+    until,
 )
 from tests.support.programs import invoke
 
@@ -57,3 +58,8 @@ def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
         file = mount("shop/anna/", partial_token, "ben").ready().path / "file"
         as_operator("users", "change", "ben", "--read", "shop/anna/")
         assert error_of(file.write_text, "refused") == error_of(os.open, file, os.O_WRONLY) == errno.EACCES
+        assert allowed.errors() == ""
+        as_operator("users", "token", "anna", "--keep-old", "1s")
+        until(lambda: "calls fail with EACCES: there is no such user, or the token is wrong" in allowed.errors())
+        assert error_number(allowed.path / "prices") == errno.EACCES
+        assert len(allowed.errors().splitlines()) == 1
