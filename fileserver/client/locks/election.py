@@ -126,7 +126,7 @@ class Observer:
             else:
                 return None
         elif change is not None and change.what == "reset":
-            self._must_read = True
+            self._must_read, self._version = True, 0  # This may be another cluster, with lower versions.
         return self.leader
 
     async def _read_new_leader(self) -> Leader | None:
@@ -141,6 +141,6 @@ class Observer:
     async def _read(self) -> Leader | None:
         leader = await read_leader(self._session.call, self._name)
         self._must_read = False
-        if known := leader or self.leader:
-            self._version = known.version
+        if leader is not None:
+            self._version = leader.version
         return leader

@@ -15,8 +15,8 @@ from typing import Final
 
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.messages import Reply, expect, files_in
-from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
-from fileserver.model.commands import Delete, Proposal, Touch, Write
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
+from fileserver.model.commands import Check, Delete, Proposal, Touch, Write
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
@@ -64,13 +64,16 @@ class Place:
             self.is_possible = False
 
     async def renew(self) -> None:
-        """Keep the entry from expiring. If it is too late for that, the waiter has to `join` again."""
+        """Keep the entry from expiring. If it is gone or was rewritten, the waiter has to `join` again."""
         renew_at = self._next_renewal()
         try:
-            await self._call(Proposal((Touch(self.entry, self._seconds),)))
+            commands = Check(self.entry, self.version), Touch(self.entry, self._seconds)
+            await self._call(Proposal(commands, is_transaction=True))
             self.renew_at = renew_at
         except NoSuchFileError:
             self.forget()
+        except VersionError:  # A copy in a standby has another version, so the waiter could wait for its own entry.
+            self.version, self.renew_at = 0, math.inf
 
     async def leave(self) -> None:
         """Delete the entry, if there is one."""

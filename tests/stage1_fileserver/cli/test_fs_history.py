@@ -6,12 +6,17 @@ import getpass
 import socket
 import subprocess
 import sys
+from contextlib import ExitStack
 
 import pytest
+import trio
 
+from fileserver.client import AsyncClient
 from fileserver.config import Address
+from fileserver.server.alone import serve_alone
 from tests.support.processes import Process
 from tests.support.programs import Run, on_terminal, one_line
+from tests.support.scripted_server import in_thread
 
 
 def write(fs: Run, name: str, content: str) -> str:
@@ -75,6 +80,29 @@ def test_log_follows_new_changes(fs: Run, alone: Address) -> None:
         version = write(fs, "new/b", "five!")
         assert process.stdout.readline() == f"{version} write new/b 5 0 anna\n".encode()
         process.terminate()
+
+
+async def test_log_follows_into_a_cluster_with_lower_versions(nursery: trio.Nursery) -> None:
+    async def write_all(*names: str) -> None:
+        async with AsyncClient(address) as client:
+            for name in names:
+                await client.write(name, "")
+
+    with ExitStack() as stack:
+        async with trio.open_nursery() as first:
+            port = await first.start(serve_alone, "127.0.0.1", 0)
+            address = f"127.0.0.1:{port}"
+            await write_all("a", "b")
+            command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", address, "log", "--follow"]
+            process = stack.enter_context(Process(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT))
+            stack.callback(process.terminate)
+            for line in (b"1 write a ", b"2 write b "):
+                assert (await in_thread(process.stdout.readline)).startswith(line)
+            first.cancel_scope.cancel()
+        await nursery.start(serve_alone, "127.0.0.1", port)
+        assert b"restored or replaced" in await in_thread(process.stdout.readline)
+        await write_all("c", "d", "e")
+        assert (await in_thread(process.stdout.readline)).startswith(b"1 write c ")
 
 
 def test_revert_brings_a_version_back_and_keeps_the_expiry(fs: Run) -> None:

@@ -23,6 +23,7 @@ from fileserver.model.queries import ListVersions
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
+_GAP = "some changes are missing here, because there were too many at once, or the cluster was restored or replaced"
 
 
 @click.command()
@@ -60,7 +61,8 @@ def log(
         sys.stdout.flush()
         for new in news or ():
             if new.what == "reset":
-                click.echo("some changes are missing here, because there were too many at once", err=True)
+                last_version = (since or 0) - 1  # This may be another cluster, with lower versions.
+                click.echo(_GAP, err=True)
             elif new.version > last_version:
                 last_version = new.version
                 _show(LoggedChange(new.version, new.what, new.name, new.size_bytes, 0, new.client), author, as_json)

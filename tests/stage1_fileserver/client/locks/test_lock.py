@@ -16,6 +16,7 @@ from fileserver.client import (
     BadRequestError,
     Client,
     HeldLock,
+    Leader,
     LockHeldError,
     LockLostError,
     NoSuchFileError,
@@ -24,6 +25,7 @@ from fileserver.client import (
 from fileserver.client.locks.lock_file import LockFile
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
+from tests.support.mounts import until
 from tests.support.scripted_server import Script, in_thread, scripted
 
 
@@ -51,6 +53,50 @@ async def test_one_thread_at_a_time(client: Client) -> None:
             nursery.start_soon(in_thread, work)
     assert len(tokens) == 12
     assert tokens == sorted(tokens)
+
+
+async def test_an_election_is_followed_into_a_cluster_with_lower_versions(nursery: trio.Nursery) -> None:
+    def elect(value: str) -> Leader:
+        return Leader(value.encode(), client.write("x", value, expires_in_seconds=600))
+
+    async with trio.open_nursery() as first:
+        port = await first.start(serve_alone, "127.0.0.1", 0)
+        client = Client([Address("127.0.0.1", port)])
+        await in_thread(lambda: client.write("other", ""))
+        anna = await in_thread(lambda: elect("anna"))
+        leaders = await in_thread(lambda: client.watch_leader("x"))
+        assert await in_thread(lambda: next(leaders)) == anna
+        first.cancel_scope.cancel()
+
+    def work() -> None:
+        with client, leaders:
+            assert next(leaders) is None
+            successors = [elect(value) for value in ("ben", "cleo", "dan")]
+            assert next(leaders) == successors[0]
+
+    await nursery.start(serve_alone, "127.0.0.1", port)
+    await in_thread(work)
+
+
+async def test_a_waiter_whose_entry_has_another_version_joins_again(client: Client) -> None:
+    """The versions give the order, and the copies in a standby have their own."""
+
+    def wait() -> None:
+        with client.lock("x", lease_seconds=1):
+            pass
+
+    def copy_the_entry() -> None:
+        try:
+            with client.watch("x.waiting-", after=0) as entries:
+                copy = client.write(next(entries).name, "", expires_in_seconds=1)
+            until(lambda: any(each.version > copy for each in client.list("x.waiting-")))
+        finally:
+            client.delete("x")
+
+    await in_thread(lambda: client.write("x", "holder", expires_in_seconds=600))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(in_thread, wait)
+        await in_thread(copy_the_entry)
 
 
 async def test_a_lock_is_renewed(client: Client) -> None:
