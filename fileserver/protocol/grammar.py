@@ -130,6 +130,8 @@ class Rule:
         self.words_before_content: Final = self._numbytes_at if self._numbytes_at > self.required else 0
         """If the content is optional, only a line with more words than this has any."""
         self._content_bytes_max = content_bytes_max
+        # An undo record can have nearly all of a file's bytes, after up to a piece of numbers.
+        self._extra_bytes = PIECE_BYTES if kind is commands.ImportVersion else 0
         self._has_size_max = "size_max" in attributes
         self._is_command = kind in DECLARATIONS
 
@@ -142,7 +144,7 @@ class Rule:
             why = "numbytes is not a whole number, or the name contains a space"
             raise self._misuse(why, prefix, is_end_unknown=True)
         size_bytes, bytes_max = whole_number(words[at]), self._content_bytes_max or max_file_bytes
-        if size_bytes > bytes_max:
+        if size_bytes > bytes_max + self._extra_bytes:
             raise LineError(Reason.CONTENT_TOO_LARGE.text(bytes_max), is_end_unknown=True)
         return size_bytes
 

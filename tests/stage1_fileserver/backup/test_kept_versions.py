@@ -20,6 +20,7 @@ from fileserver.model.queries import ListAllVersions, ListRules, Read
 from tests.stage1_fileserver.backup.test_restoring import backup
 from tests.stage1_fileserver.backup.test_saving import Count
 from tests.support.clusters import run_program
+from tests.support.gateway import MAX_FILE_BYTES, alone
 from tests.support.standalone import standalone_server
 
 
@@ -154,3 +155,16 @@ def test_the_versions_that_restores_skip_are_no_instants():
             versions.append(client.write("s/a", b""))
             assert [client.read("s/a", at=each).version for each in versions] == versions
             save(client, file := BytesIO(), Count())
+
+
+def test_a_patch_of_nearly_all_of_the_largest_file_can_be_restored():
+    file = BytesIO()
+    with alone() as port, Client([f"127.0.0.1:{port}"]) as client:
+        client.keep("s/")
+        first = client.write("s/a", b"a" * MAX_FILE_BYTES)
+        client.patch("s/a", 1, b"b" * (MAX_FILE_BYTES - 1))
+        save(client, file, Count())
+    file.seek(0)
+    with alone() as port, Client([f"127.0.0.1:{port}"]) as client:
+        restore(client, file, Count())
+        assert client.read("s/a", version=first).content == b"a" * MAX_FILE_BYTES
