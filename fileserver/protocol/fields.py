@@ -76,6 +76,12 @@ def _client_name(word: bytes) -> bytes:
     return _file_name(word)
 
 
+def _new_user(word: bytes) -> bytes:
+    if word == _ANY:
+        raise LineError("* stands for all users, so such a user couldn't be removed; choose another name")
+    return _client_name(word)
+
+
 def _upload_id(word: bytes) -> bytes:
     if not is_upload_id(word):
         raise LineError("the id of an upload has up to 64 letters, digits, hyphens and underscores")
@@ -151,6 +157,7 @@ WORD: Final = Field(_same, _same)
 NAME: Final = Field(_file_name, _same)
 CLIENT: Final = Field(_client_name, _same)
 """The name of a client or user."""
+NEW_USER: Final = Field(_new_user, _same)
 USER_OR_ALL: Final = _or_star(CLIENT, b"")
 VERSION: Final = _number("the version")
 VERSION_OR_ANY: Final = _or_star(VERSION, ANY_VERSION)

@@ -659,3 +659,11 @@ def test_settings_do_not_depend_on_the_limit_of_files() -> None:
     ]
     parser.feed(b"once me 2 add-user u 65537\r\n")
     assert whys(parser.next_requests(9)) == [("content is larger than 65536 bytes", True)]
+
+
+def test_no_new_user_has_the_name_that_stands_for_all() -> None:
+    parser = RequestParser()
+    parser.feed(b"add-user * 7\r\nread a/\r\nchange-user * 7\r\nread a/\r\n")
+    added, changed = parser.next_requests(9)
+    assert isinstance(added, BadRequest)
+    assert isinstance(changed, Proposal)  # An earlier release may have added that user.
