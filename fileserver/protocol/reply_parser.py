@@ -70,7 +70,7 @@ from fileserver.model.keeping.kept import Instant, Unknown
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
-from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 from fileserver.model.users import BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_version
@@ -187,11 +187,12 @@ def _with_content(buffer: ReplyBuffer, form: _Form, fields: tuple[bytes, ...]) -
 
 def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], StreamItem], line: bytes) -> _Steps[End]:
     left_bytes, rest = int(_SIZED.fields(line)[0]), b""
+    line_bytes_max = LINE_BYTES_MAX + (BUCKET_SETTINGS_BYTES_MAX if line.startswith(b"RULES") else 0)
     while left_bytes:
         piece = buffer.piece(min(left_bytes, PIECE_BYTES))
         left_bytes -= len(piece)
         lines, line_end, rest = (rest + piece).rpartition(b"\n")
-        if len(rest) > LINE_BYTES_MAX or (rest and not left_bytes):
+        if len(rest) > line_bytes_max or (rest and not left_bytes):
             raise malformed(rest)
         if line_end:
             try:

@@ -31,7 +31,9 @@ from fileserver.model.files import (
 )
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
-from fileserver.model.users import LEVELS, User
+from fileserver.model.rule_set import RuleSet
+from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.users import GET, LEVELS, User
 from fileserver.protocol.error_parser import AbortedAt, parse_failure
 from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.replies import (
@@ -353,3 +355,15 @@ def test_any_bytes_raise_no_other_exception(data: bytes, cuts: Iterable[int]) ->
 
 def test_the_failure_in_a_status_has_a_reason() -> None:
     assert parse_failure(Reason.CATCHING_UP_FOR.text(5)) == errors.NotApplied(Reason.CATCHING_UP_FOR, (5,))
+
+
+def test_rules_can_have_the_largest_settings_of_a_bucket() -> None:
+    public = tuple((GET, b"b/%01000d" % number) for number in range(129))
+    rule_set = RuleSet([], buckets={b"b/": BucketSettings.parse(BucketSettings(public=public).encoded)})
+    (line,), parser = rule_set.lines(), ReplyParser()
+    parser.feed(b"RULES %d\r\n%b" % (len(line), line[:-1]))
+    assert parser.next_item() is None
+    parser.feed(b"\n\r\n")
+    page = parser.next_item()
+    assert isinstance(page, answers.RulePage)
+    assert page.rule_set.buckets == rule_set.buckets
