@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import starmap
 from typing import BinaryIO, Final
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
+from fileserver.backup.checks import why_file_is_refused, why_settings_are_refused
 from fileserver.client import Client, NotAppliedError, ProtocolError
 from fileserver.client.errors import BadRequestError, DeniedError, UnsupportedError
 from fileserver.client.local_file import COLLECTED_BYTES_MAX
@@ -41,6 +43,8 @@ class Dump:
         """The kept versions so far that no server could read, with their details."""
         self.fingerprints: Final = deque[bytes]()
         """One for each file, if the query asks for them and the server's release has them. The caller removes them."""
+        self.refusal: str | None = None
+        """Why a restore would refuse the dump, as far as `checked_pages` has read it."""
         self._items: Final = items
         self._left_bytes = 0
 
@@ -59,6 +63,13 @@ class Dump:
                 yield page
             for _ in self.pieces():  # The caller has skipped the content.
                 pass
+
+    def checked_pages(self) -> Iterator[FilePage]:
+        """Yield the `pages`, and set `refusal`."""
+        self.refusal = why_settings_are_refused(self.head.settings)
+        for page in self.pages():
+            self.refusal = self.refusal or next(filter(None, starmap(why_file_is_refused, page.files)), None)
+            yield page
 
     def __iter__(self) -> Iterator[tuple[Name, File]]:
         """Yield each file with its content, unless that exceeds `COLLECTED_BYTES_MAX`."""

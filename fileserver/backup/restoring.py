@@ -37,6 +37,7 @@ from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_versi
 from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
 
+ONLY_FILES: Final = "restore --only can still bring back its files"
 _ATTEMPTS: Final = 3
 """How often to send a file that is too large to be held in memory."""
 _COUNT_SECONDS: Final = 2.0
@@ -122,7 +123,7 @@ def _check(source: Source) -> Backup:
         raise BadBackup("its users or quotas are malformed") from error
     tally = Tally()
     try:
-        for page in dump.pages():
+        for page in dump.checked_pages():
             for each in page.files:
                 tally.add(*each)
     except (ProtocolError, ValueError) as error:
@@ -133,6 +134,8 @@ def _check(source: Source) -> Backup:
         raise BadBackup("its kept versions are malformed") from error
     settings = attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=[*settings.rule_set.gaps, *gaps]))
     files, checksum = dump.head.files - settings.rows - len(dump.lost), source.verify()
+    if dump.refusal:
+        raise BadBackup(f"{dump.refusal}; {ONLY_FILES}")
     lost = tuple(dump.lost), tuple(dump.lost_versions)
     return Backup(dump.head.version, files, settings, checksum, dump.head.has_origins, tally, *lost)
 

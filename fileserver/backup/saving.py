@@ -46,11 +46,11 @@ def save(
 
 
 def note_backup(client: Client, dump: Dump) -> None:
-    """Tell the cluster that a backup is flushed, unless it lacks content. Raises ClientError.
+    """Tell the cluster that a backup is flushed, unless it lacks content or can't be restored.
 
-    A cluster has no place for this note until all of its servers are upgraded.
+    A cluster has no place for this note until all of its servers are upgraded. Raises ClientError.
     """
-    if dump.lost or dump.lost_versions:
+    if dump.lost or dump.lost_versions or dump.refusal:
         return
     try:
         run(client.session.call_idempotent([NoteBackup()]))
@@ -61,7 +61,7 @@ def note_backup(client: Client, dump: Dump) -> None:
 
 def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
     # Only a server of release 0.2.0 sends no dates, and that release has to be able to restore its backup.
-    pages = dump.pages()
+    pages = dump.checked_pages()
     first = [*islice(pages, 1)]
     has_details = any(file.modified_us for page in first for _, file in page.files)
     has_rules, has_origins = bool(ClusterSettings.parse(dump.head.settings).rule_set), dump.head.has_origins

@@ -85,7 +85,7 @@ class TreeWriter:
     def _manifest(self, number: int) -> Iterator[bytes | Summary]:
         dump = self.dump
         yield from encode_dump_head(dump.head)
-        for page in dump.pages():
+        for page in dump.checked_pages():
             files = []
             for name, file in page.files:
                 record = self._save(name, file)

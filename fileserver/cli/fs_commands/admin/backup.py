@@ -17,7 +17,7 @@ from fileserver.backup.archive import BadBackup
 from fileserver.backup.copying import copy as copy_files
 from fileserver.backup.dumps import Dump
 from fileserver.backup.new_file import new_file
-from fileserver.backup.restoring import Backup, ClusterTooOld, NotEmpty
+from fileserver.backup.restoring import ONLY_FILES, Backup, ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import EVERYTHING, note_backup, save
@@ -164,7 +164,7 @@ def backup(
             dump = save(client, output, bar, query, is_stream=is_stream)
             is_on_disk = not is_stream or _flush_if_file(output)
             head = dump.head
-            if not is_stream and (dump.lost or dump.lost_versions or not head.files):
+            if not is_stream and (dump.lost or dump.lost_versions or dump.refusal or not head.files):
                 _keep_if_it_has_more(Path(file), dump)
     except FileExistsError as error:
         fail(f"{error}: choose another name, or use --overwrite" if os.path.isfile(file) else str(error))
@@ -176,7 +176,7 @@ def backup(
         _note(context, dump)
     summary = sys.stderr if is_stream else sys.stdout
     print(one_line(f"{name}: {_described(dump, bar)}", summary), file=summary)
-    _fail_if_lost([*dump.lost, *dump.lost_versions], "saved")
+    _fail_if_flawed(dump)
 
 
 def _back_up_into(context: click.Context, directory: Path, keep: int | None, query: queries.Dump) -> None:
@@ -189,11 +189,20 @@ def _back_up_into(context: click.Context, directory: Path, keep: int | None, que
             _note(context, saved.dump)
             summary = f"{saved.path}: {_described(saved.dump, bar)}; {saved.fetched_bytes:,} bytes are new"
             print(one_line(summary, sys.stdout), flush=True)
-            if keep:
+            if keep and not saved.dump.refusal:
                 series.prune(keep)
     except OSError as error:
         fail(f"{directory}: {error.strerror}", EXIT_UNWRITABLE)
-    _fail_if_lost([*saved.dump.lost, *saved.dump.lost_versions], "saved")
+    _fail_if_flawed(saved.dump)
+
+
+def _fail_if_flawed(dump: Dump) -> None:
+    """Fail if a new backup can't be restored as a whole, or lacks content."""
+    if dump.refusal:
+        warn(f"this backup can't be restored as a whole: {dump.refusal}; {ONLY_FILES}")
+    _fail_if_lost([*dump.lost, *dump.lost_versions], "saved")
+    if dump.refusal:
+        fail("change that in the cluster, and make another backup", EXIT_STATUS[OutcomeUnknownError])
 
 
 @contextmanager
@@ -233,13 +242,14 @@ def _described(dump: Dump, bar: Bar) -> str:
 def _keep_if_it_has_more(earlier: Path, dump: Dump) -> None:
     """Rename a backup that is about to be replaced, if it may have the last copy of files.
 
-    That is so if files have been lost since, or if the cluster has none, as a new one has before its restore.
+    That is so if files have been lost since, or if the cluster has none, as a new one has before its restore. It is
+    also so if the new backup can't be restored.
     """
     try:
         with earlier.open("rb") as file:
             old = check_backup(file)
         has_no_more = {*old.lost}.issuperset(dump.lost) and len(old.lost_versions) >= len(dump.lost_versions)
-        if has_no_more and (dump.head.files or not old.files):
+        if has_no_more and not dump.refusal and (dump.head.files or not old.files):
             return
     except FileNotFoundError:
         return
