@@ -5,13 +5,13 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final, TypeAlias
 
 from fileserver.client.core.failures import CertificateRefusedError, NoConnectionError, NotAServerError
 from fileserver.config import Address
 from raftnode.network.tls.certificates import RenewedContext, client_context, explain, is_refusal
-from raftnode.network.tls.files import CertificateError, TlsFiles
+from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.names import certified_name
 
 Tls: TypeAlias = ssl.SSLContext | TlsFiles
@@ -28,8 +28,7 @@ class Encryption:
     def wrap(self, connected: socket.socket, server: Address) -> ssl.SSLSocket:
         """Return a socket that takes the place of a connected one. Its handshake checks that this is the server."""
         if self._files is not None:
-            with suppress(CertificateError):  # The context stays as it was.
-                self._files.renew()
+            self._files.renew()
         context = self._context or self._files
         assert context is not None, "there is one or the other"
         with self.handshake(connected.close, server):

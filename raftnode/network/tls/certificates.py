@@ -10,7 +10,7 @@ import os
 import ssl
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn, Self
 
@@ -177,12 +177,12 @@ class RenewedContext(ReplaceableContext):
     def renew(self) -> None:
         """Read the files again if they have changed.
 
-        Raises CertificateError, once for each change, if they can't be used; the context then stays as it was.
+        If they can't be used, the context stays as it was. The next call tries again, since the process may only have
+        had too many files open.
         """
-        stamp, before = self._files.stamp(), self._stamp
-        if stamp != before:
-            self._stamp = stamp
-            self.current = self._make(self._files)
+        if (stamp := self._files.stamp()) != self._stamp:
+            with suppress(CertificateError, OSError):
+                self.current, self._stamp = self._make(self._files), stamp
 
 
 class AlertingObject(ssl.SSLObject):

@@ -19,7 +19,7 @@ from fileserver.config import ClusterConfig, ConfigError, local_cluster
 from fileserver.host.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
 from fileserver.model.problems import problems_of
-from raftnode.network.tls.certificates import client_context
+from raftnode.network.tls.certificates import RenewedContext, client_context
 from raftnode.network.tls.files import TlsFiles
 
 YEAR = 365 * 86400
@@ -169,3 +169,22 @@ def test_an_encrypted_key_is_refused(config: ClusterConfig) -> None:
     key.with_name("new").replace(key)
     with pytest.raises(ConfigError, match=r"tls\.key: .*/server-1\.key has a passphrase, which nobody could enter"):
         Encryption(config, 1)
+
+
+@pytest.mark.parametrize(("owner", "call"), [(Path, "read_bytes"), (os, "memfd_create")])
+def test_a_client_reads_new_files_once_it_can_open_files_again(
+    config: ClusterConfig, monkeypatch: pytest.MonkeyPatch, owner: object, call: str
+) -> None:
+    def refuse(_: object) -> None:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    ca = config.directory / "certificates" / "ca.pem"
+    context = RenewedContext(TlsFiles(ca=ca), client_context)
+    before = context.current
+    ca.write_text(ca.read_text() + "\n")
+    with monkeypatch.context() as patch:
+        patch.setattr(owner, call, refuse)
+        context.renew()
+    assert context.current is before
+    context.renew()
+    assert context.current is not before
