@@ -93,6 +93,8 @@ def remove() -> bool:
     existed = os.path.lexists(path)
     for each in (path, *path.parent.glob(f"{path.name}.*.part"), *path.parent.glob(_AUTHORITIES)):
         each.unlink(missing_ok=True)
+    if existed:
+        _flush_directory(path.parent)
     return existed
 
 
@@ -107,3 +109,11 @@ def _write(path: Path, text: str) -> None:
         temporary.replace(path)
     finally:
         temporary.unlink(missing_ok=True)
+    _flush_directory(path.parent)
+
+
+def _flush_directory(path: Path) -> None:
+    """Keep a power cut from bringing back an earlier token, or a login without its authority."""
+    from raftnode.storage.filesystem import OsFileSystem  # noqa: PLC0415 - most commands only read
+
+    OsFileSystem().flush_directory(path)

@@ -144,3 +144,16 @@ def test_a_restore_says_that_it_has_ended_the_login(anna: Path, tmp_path: Path) 
         done = invoke("fs", "restore", tmp_path / "backup")
         assert done.returncode == 0
         assert b"replaced root: run bin/fs login again with a token of the old cluster" in done.stderr
+
+
+def test_a_login_and_a_logout_outlast_a_power_cut(stored: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    flushed: list[set[str]] = []
+
+    def note(descriptor: int) -> None:
+        if os.path.samestat(os.fstat(descriptor), stored.parent.stat()):
+            flushed.append({each.suffix for each in stored.parent.iterdir()})
+
+    monkeypatch.setattr(os, "fsync", note)
+    login_file.save(Login((Address("127.0.0.1", 1),), tls=TlsFiles()), "an authority")
+    login_file.remove()
+    assert flushed == [{".pem"}, {".pem", ".json"}, set()]
