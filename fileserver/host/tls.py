@@ -19,12 +19,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, TypeAlias
 
-import trio
-
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.config.addresses import ALL_INTERFACES
 from fileserver.host.tls_acceptor import TlsPort
 from fileserver.model.problems import seconds_until_expiring
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.sockets.tls_network import PeerTls
 from raftnode.network.tls.certificates import AlertingObject, ReplaceableContext, client_context, server_context
@@ -101,7 +100,7 @@ class Encryption:
         """Use certificates that have changed for new connections, until cancelled."""
         while self._all:
             await sleep_roughly(CHECK_SECONDS)
-            await trio.to_thread.run_sync(self.renew)
+            await run_in_thread(self.renew)
 
     def renew(self) -> None:
         """Use certificates that have changed, if they pass their trial."""

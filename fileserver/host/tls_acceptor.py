@@ -23,6 +23,7 @@ from fileserver.host.listeners import address_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
 from fileserver.model.users import USER_BYTES_MAX
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.tls.certificates import explain
 from raftnode.network.tls.names import common_name
 from raftnode.network.tls.tls_socket import FIRST_RECORD, RECORD_BYTES_MAX, TlsSocket, shake_hands
@@ -114,7 +115,7 @@ class TlsAcceptor:
                 await trio.sleep_forever()
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(trio.to_thread.run_sync, partial(trio.run, work))
+            nursery.start_soon(run_in_thread, partial(trio.run, work))
             with trio.CancelScope(shield=True):
                 await opened.wait()
             room = self._waiting_room

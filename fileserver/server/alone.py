@@ -38,6 +38,7 @@ from fileserver.server.service.scheduler import Scheduler, processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.node.trio_runtime import monotonic_us
 
 _NEVER_US: Final = 2**62
@@ -240,7 +241,7 @@ async def serve_alone(
         OSError: the address can't be listened on.
     """
     raise_open_files_limit()
-    listeners = await trio.to_thread.run_sync(listen, host, port)
+    listeners = await run_in_thread(listen, host, port)
     limits = limits or Limits()
     loop = EventLoop(monotonic_us)
     backend = AloneBackend(loop.now_us, loop.wake, max_file_bytes=limits.max_file_bytes)

@@ -56,6 +56,7 @@ from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.network import links
 from raftnode.network.handshake import Hello, hash_members
 from raftnode.network.inbox import Inbox
@@ -113,7 +114,7 @@ async def serve(
     build_id()  # Before anybody can update the checkout.
     started_at = trio.current_time()
     members = first_members(members_file.read(directory, config), config)
-    renewing = await trio.to_thread.run_sync(_renew_certificate, config, server_id)
+    renewing = await run_in_thread(_renew_certificate, config, server_id)
     encryption = Encryption(config, server_id)
     runtime = TrioRuntime()
     async with stop_in_order() as stop_requested, AsyncExitStack() as stack:
@@ -133,8 +134,8 @@ async def serve(
         store, storage, node = await recover(config, server_id, directory, make_node)
         stack.callback(storage.close)
         record = stack.enter_context(audit_log(directory, config.log_file_bytes)) if config.audit_log else None
-        await trio.to_thread.run_sync(opened)
-        access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
+        await run_in_thread(opened)
+        access = AccessControl(store, await run_in_thread(write_operator_token, directory), record)
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
         blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
         backend = ClusterBackend(
@@ -279,7 +280,7 @@ async def _listen(address: Address | None) -> Sequence[socket.socket]:
     """Listen for clients on an address, if the server has it."""
     if address is None:
         return ()
-    return await trio.to_thread.run_sync(listen, address.host, address.port)
+    return await run_in_thread(listen, address.host, address.port)
 
 
 async def _warn_if_exposed(config: ClusterConfig, listening: ServerConfig, node: Node, store: Store) -> None:

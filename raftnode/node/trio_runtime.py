@@ -8,6 +8,7 @@ from typing import Any, Protocol
 import trio
 
 from raftnode.eventloop.clock import WakingClock
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.node.node import Node, Sender
 from raftnode.runtime import RunBlocking, Signal
@@ -39,7 +40,7 @@ def _reading_of(clock: trio.abc.Clock) -> Callable[[], int]:
 class TrioRuntime:
     """Trio as a :class:`raftnode.runtime.Runtime`. Construct it inside of ``trio.run``."""
 
-    def __init__(self, run_blocking: RunBlocking = trio.to_thread.run_sync) -> None:
+    def __init__(self, run_blocking: RunBlocking = run_in_thread) -> None:
         """Tests with a mock clock pass a ``run_blocking`` that uses no threads."""
         self.now_us: Callable[[], int] = _reading_of(trio.lowlevel.current_clock())
         self.signal: Callable[[], Signal] = trio.Event

@@ -11,11 +11,10 @@ import time
 from contextlib import suppress
 from typing import Final
 
-import trio
-
 from fileserver.config import ClusterConfig
 from fileserver.host.durable_file import write_durably
 from fileserver.server.certificates.authority import Authority, Validity, hosts_of, own_files
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.tls.files import CertificateError, TlsFiles
 
@@ -76,4 +75,4 @@ class Renewal:
             await sleep_roughly(
                 min(self._config.certificate_lifetime_seconds / _CHECKS_PER_LIFETIME, _CHECK_SECONDS_MAX)
             )
-            await trio.to_thread.run_sync(self.check)
+            await run_in_thread(self.check)

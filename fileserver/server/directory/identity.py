@@ -20,6 +20,7 @@ from typing import Final
 import trio
 
 from fileserver.host.durable_file import write_durably
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.transport import Transport
 from raftnode.sessions.replica import Replica
 
@@ -74,4 +75,4 @@ async def announce_cluster_id(directory: Path, replica: Replica, transport: Tran
     while not replica.cluster_id:  # noqa: ASYNC110 - it is known within moments, once in a cluster's life
         await trio.sleep(0.1)
     transport.set_cluster_id(replica.cluster_id)
-    await trio.to_thread.run_sync(record_cluster_id, directory, replica)
+    await run_in_thread(record_cluster_id, directory, replica)

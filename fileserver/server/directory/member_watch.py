@@ -14,6 +14,7 @@ from fileserver.server.backend.members import Announcement, as_member, members_o
 from fileserver.server.directory import identity, members_file, stop_reason
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.stop_reason import StopReason
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
@@ -52,7 +53,7 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
         if present == node.replica.members and present is not recorded:
             recorded = present
             members = Members(present, node.members_index)
-            await trio.to_thread.run_sync(members_file.write, directory, members)
+            await run_in_thread(members_file.write, directory, members)
         # The configuration of `init` and `join` names only its own server.
         if present is not compared and node.raft.leader_id is not None and not config.authority_key:
             compared = present

@@ -17,6 +17,7 @@ from fileserver.host.durable_file import write_durably
 from fileserver.server.backend.comparison import Comparison
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from raftnode.storage.errors import StorageError
@@ -67,7 +68,7 @@ async def stop_if_superseded(directory: Path, transport: Transport, node: Node, 
     if store.version >= SKIPPED_VERSIONS:
         return
     with suppress(OSError):
-        await trio.to_thread.run_sync(write_durably, directory / SUPERSEDED_NAME, "see server.log\n")
+        await run_in_thread(write_durably, directory / SUPERSEDED_NAME, "see server.log\n")
     raise Superseded(directory)
 
 
@@ -77,5 +78,5 @@ async def stop_if_different(directory: Path, comparison: Comparison) -> None:
         nursery.start_soon(comparison.run)
         await comparison.differs.wait()
         with suppress(OSError):
-            await trio.to_thread.run_sync(write_durably, directory / MARK_NAME, f"at {comparison.checkpoint!r}\n")
+            await run_in_thread(write_durably, directory / MARK_NAME, f"at {comparison.checkpoint!r}\n")
         raise FilesDiffer(directory)

@@ -6,8 +6,6 @@ import logging
 from pathlib import Path
 from typing import Protocol
 
-import trio
-
 from fileserver.config import ClusterConfig
 from fileserver.host import collector
 from fileserver.server.backend.machine import StoreMachine
@@ -18,6 +16,7 @@ from fileserver.server.directory.quarantine import require_sound
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from raftnode.disk_tasks.snapshot_keeper import load_limit
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.node.node import Node
 from raftnode.storage.filesystem import VerifyingFileSystem
 from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage, StorageError, StorageIdentity
@@ -43,7 +42,7 @@ async def recover(
     """
     damaged: list[Path] = []
     while True:
-        storage, recovered = await trio.to_thread.run_sync(_open, directory, config, server_id, tuple(damaged))
+        storage, recovered = await run_in_thread(_open, directory, config, server_id, tuple(damaged))
         _log_damage(recovered)
         store = Store(History(config.history_bytes))
         try:

@@ -53,6 +53,7 @@ from fileserver.host.shared_number import SharedNumber
 from fileserver.host.tls import Encryption
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.http.fallback import serve_http
+from raftnode.eventloop.threads import run_in_thread
 
 SILENCE_SECONDS: Final = 2.0
 """The server stands in after this long without a heartbeat."""
@@ -212,7 +213,7 @@ class GatewayProcess:
             if not has_ended:
                 process.kill()
             with trio.CancelScope(shield=True):
-                status = await trio.to_thread.run_sync(_wait_for, process)
+                status = await run_in_thread(_wait_for, process)
             self._process = None
         return how_it_ended(status) if has_ended else "didn't respond, and was killed"
 

@@ -23,6 +23,7 @@ from fileserver.model.files import File
 from fileserver.store.content.blob_table import SLICES
 from fileserver.store.store import Store
 from fileserver.store.tables.sharded_dict import SHARDS
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.storage.reserve import RESERVE_NAME
 
 PARTS: Final = ("files", "kept", "history", "uploads", "log", "snapshots", "reserve", "other")
@@ -71,7 +72,7 @@ async def survey(store: Store, directory: Path) -> dict[str, int] | None:
                 return None
     if store.is_unloaded:
         return None
-    return await trio.to_thread.run_sync(_measure, directory, owners, abandon_on_cancel=True)
+    return await run_in_thread(_measure, directory, owners, abandon_on_cancel=True)
 
 
 def _contents(store: Store) -> Iterator[tuple[str, Sequence[Content]]]:

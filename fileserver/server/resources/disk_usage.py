@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 import attrs
-import trio
 
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 
 CHECK_SECONDS: Final = 5
@@ -27,7 +27,7 @@ class DiskUsage:
         """Look regularly until cancelled, in a thread: a disk that hangs mustn't stop the server's event loop."""
         self._directory = directory
         while True:
-            await trio.to_thread.run_sync(self._look, abandon_on_cancel=True)
+            await run_in_thread(self._look, abandon_on_cancel=True)
             await sleep_roughly(CHECK_SECONDS)
 
     def has_room(self, size_bytes: int) -> bool:

@@ -19,6 +19,7 @@ import trio
 from raftnode.buffers import Chunk
 from raftnode.eventloop import polling
 from raftnode.eventloop.loop import EventLoop
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.links import Address, Link, Poller
 from raftnode.network.sockets.listening import open_sockets
 from raftnode.network.sockets.tcp import enable_keepalive, refuse_self_connection, set_tcp_option
@@ -221,6 +222,8 @@ async def _look_up(address: Address) -> list[tuple[Any, ...]]:
         return [*await trio.socket.getaddrinfo(*address, type=socket.SOCK_STREAM)]
     except UnicodeError as why:
         raise OSError(f"{address.host!r} is not a valid host name") from why
+    except RuntimeError as why:  # Trio looks up names in a thread.
+        raise OSError(f"{address.host!r} can't be looked up: {why}") from why
 
 
 async def _connect(family: int, kind: int, protocol: int, where: tuple[Any, ...]) -> socket.socket:
@@ -263,7 +266,7 @@ class OsNetwork:
     async def listen(self, address: Address) -> TcpListener:
         """Listen on each of the host's addresses that works. See :class:`raftnode.network.links.Network`."""
         listen = partial(open_sockets, *address, backlog=_BACKLOG)
-        return TcpListener(await trio.to_thread.run_sync(listen), self.make_link)
+        return TcpListener(await run_in_thread(listen), self.make_link)
 
     def open_poller(self) -> Poller:
         """See :class:`raftnode.network.links.Network`."""

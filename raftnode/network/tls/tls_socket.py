@@ -18,6 +18,7 @@ from typing import Any, Final
 import trio
 
 from raftnode.buffers import Chunk
+from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.tls.names import certified_name, common_name, names_of
 
 RECORD_BYTES_MAX: Final = 17 * 1024
@@ -221,7 +222,7 @@ async def shake_hands(
             if workers is None:
                 step()
             else:
-                await trio.to_thread.run_sync(step, limiter=workers)
+                await run_in_thread(step, limiter=workers)
             is_complete = True
         except ssl.SSLWantReadError:
             needs_input = True
