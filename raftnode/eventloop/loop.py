@@ -64,9 +64,9 @@ class EventLoop:
         self._sleep: trio.CancelScope | None = None
 
     def add(self, fd: int, serve: Serve) -> None:
-        """Call ``serve`` whenever the descriptor is readable."""
-        self._links[fd] = serve
+        """Call ``serve`` whenever the descriptor is readable. Raises OSError if the system can't watch one more."""
         self.poller.register(fd, READABLE)
+        self._links[fd] = serve
 
     def remove(self, fd: int) -> None:
         """Stop watching a descriptor that was added."""

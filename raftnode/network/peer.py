@@ -188,8 +188,8 @@ class Peer:
                     await trio.lowlevel.checkpoint()
                 elif self.link is link:
                     await link.wait_writable()
-        except trio.ClosedResourceError:
-            pass  # `lose` closed the link while this task waited.
+        except (trio.ClosedResourceError, OSError):
+            pass  # `lose` closed the link while this task waited, or the system can't watch it.
 
     def lose(self, link: Link) -> None:
         """Close an outgoing connection. The peer's task reports that when it wakes up."""

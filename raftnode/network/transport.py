@@ -340,7 +340,12 @@ class Transport:
 
     async def _use(self, peer: Peer, link: Link) -> None:
         """Send what is queued for the peer until the connection is lost."""
-        self._poller.add(link, partial(self._check_outgoing, peer, link))
+        try:
+            self._poller.add(link, partial(self._check_outgoing, peer, link))
+        except OSError as why:
+            link.close()
+            self._warn(f"can't watch the connection to server {peer.server_id}", str(why))
+            return
         peer.connected(link, self._poller)
         _log.info("peer connected", extra={"peer": peer.server_id, "protocol_version": peer.protocol_version})
         try:
@@ -418,8 +423,9 @@ class Transport:
                 self._warn(f"server {peer.server_id} runs twice", f"it connects from {' and '.join(both)}")
         peer.greeted(hello)
         decoder = FrameDecoder(self.limits.message_bytes_max)
-        peer.incoming = Incoming(peer, link, decoder, address, None if old is None else old.address)
-        self._poller.add(link, partial(self._receive, peer.incoming))
+        incoming = Incoming(peer, link, decoder, address, None if old is None else old.address)
+        self._poller.add(link, partial(self._receive, incoming))  # This fails if the system can't watch one more.
+        peer.incoming = incoming
         if peer.link is None:
             peer.work.unpark_all()
 

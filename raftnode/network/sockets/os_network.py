@@ -176,10 +176,14 @@ class TcpPoller:
     def add(self, link: Link, token: Any) -> None:
         """See :class:`raftnode.network.links.Poller`."""
         assert isinstance(link, TcpLink)
-        self._tokens[link.fileno()] = token
         self._poller.register(link.fileno(), polling.READABLE)
         if self._event_loop is not None and self._serve is not None:
-            self._event_loop.add(link.fileno(), partial(self._serve, [token]))
+            try:
+                self._event_loop.add(link.fileno(), partial(self._serve, [token]))
+            except OSError:
+                self._poller.unregister(link.fileno())
+                raise
+        self._tokens[link.fileno()] = token
 
     def remove(self, link: Link) -> None:
         """See :class:`raftnode.network.links.Poller`."""

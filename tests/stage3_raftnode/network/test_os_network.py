@@ -337,3 +337,21 @@ async def test_closing_a_link_wakes_waiting_tasks() -> None:
 async def _wait_until_closed(wait: Callable[[], Awaitable[None]]) -> None:
     with pytest.raises(trio.ClosedResourceError):
         await wait()
+
+
+async def test_servers_connect_once_the_system_can_watch_their_links(monkeypatch: pytest.MonkeyPatch) -> None:
+    refusals, add = [OSError(errno.ENOSPC, "No space left on device") for _ in range(4)], TcpPoller.add
+
+    def refusing(*arguments) -> None:
+        if refusals:
+            raise refusals.pop()
+        add(*arguments)
+
+    monkeypatch.setattr(TcpPoller, "add", refusing)
+    with trio.fail_after(PATIENCE_SECONDS):
+        async with trio.open_nursery() as nursery:
+            members = await start_on_ports(nursery, 2)
+            while not members[2].received:
+                members[1].broadcast(b"hello")
+                await trio.sleep(0.01)
+            nursery.cancel_scope.cancel()
