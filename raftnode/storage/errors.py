@@ -18,6 +18,8 @@ from pathlib import Path
 
 FULL_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT})
 """The disk is full, or the user's quota is used up."""
+TEMPORARY_ERRORS = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+"""The process lacks resources, which says nothing about the disk."""
 
 
 class StorageError(Exception):

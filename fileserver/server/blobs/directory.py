@@ -5,7 +5,6 @@ A blob is written under a temporary name, flushed and renamed. So a file with a 
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -13,14 +12,13 @@ from typing import Final
 
 from fileserver.host.blob_format import BlobDamaged, check_blocks, encode_footer, file_name, footer_bytes, id_in
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
-from raftnode.storage.errors import DiskFailed, DiskHealth
+from raftnode.storage.errors import TEMPORARY_ERRORS, DiskFailed, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, write_all
 
 DIRECTORY_NAME: Final = "content"
 _TEMPORARY_NAME: Final = "next.tmp"
 _SCRUB_POSITION_NAME: Final = "scrub"
 """A file of one byte beside the directory. It is only a hint, so it has no checksum and isn't flushed."""
-TEMPORARY_ERRORS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 
 
 class BlobDirectory:

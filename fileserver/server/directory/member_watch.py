@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -51,9 +52,9 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
         if _was_removed_before(node, transport):
             node.removed.set()
         if present == node.replica.members and present is not recorded:
-            recorded = present
-            members = Members(present, node.members_index)
-            await run_in_thread(members_file.write, directory, members)
+            with suppress(OSError):
+                await run_in_thread(members_file.write, directory, Members(present, node.members_index))
+                recorded = present
         # The configuration of `init` and `join` names only its own server.
         if present is not compared and node.raft.leader_id is not None and not config.authority_key:
             compared = present

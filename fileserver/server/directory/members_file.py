@@ -16,7 +16,7 @@ import attrs
 from fileserver.config import ClusterConfig, ConfigError, ServerConfig
 from fileserver.host.durable_file import write_durably
 from fileserver.server.backend.members import configuration_of, members_of, parse_document, to_document
-from raftnode.storage.errors import FULL_ERRORS, DiskFailed
+from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS, DiskFailed
 from statemachine.interface.configuration import Configuration
 
 MEMBERS_NAME: Final = "members.json"
@@ -82,6 +82,7 @@ def write(directory: Path, members: Members) -> None:
     """Record the members. If the disk is full, the file stays as it is.
 
     Raises:
+        OSError: the process lacks resources. Try again later.
         DiskFailed: the file can't be written.
     """
     path = directory / MEMBERS_NAME
@@ -89,6 +90,8 @@ def write(directory: Path, members: Members) -> None:
     try:
         write_durably(path, json.dumps(document, indent=1) + "\n")
     except OSError as error:
+        if error.errno in TEMPORARY_ERRORS:
+            raise
         # A server whose disk is full can still answer reads. The next start tries again.
         if error.errno not in FULL_ERRORS:
             raise DiskFailed(f"writing {path}: {error.strerror or error}") from error

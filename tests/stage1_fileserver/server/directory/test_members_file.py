@@ -73,3 +73,13 @@ def test_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(os, "fsync", refusing(errno.EIO))
     with pytest.raises(DiskFailed, match=r"members\.json: Input/output error"):
         members_file.write(tmp_path, MEMBERS)
+
+
+def test_too_many_open_files_are_no_failure_of_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", refuse)
+        with pytest.raises(OSError, match="Too many open files"):
+            members_file.write(tmp_path, MEMBERS)
