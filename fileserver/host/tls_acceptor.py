@@ -23,6 +23,7 @@ from fileserver.host.listeners import address_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
 from fileserver.model.users import USER_BYTES_MAX
+from raftnode.containment import contained
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.tls.certificates import explain
 from raftnode.network.tls.names import common_name
@@ -201,6 +202,8 @@ class _WaitingRoom:
             why_not = "the TLS handshake took too long"
         except OSError as error:
             why_not = explain(error)
+        except Exception as error:  # noqa: BLE001 - only this client is sent away
+            why_not = repr(error)
         except trio.Cancelled:
             client.close()
             raise
@@ -208,7 +211,7 @@ class _WaitingRoom:
 
     async def _refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:
         try:
-            with client, suppress(OSError), trio.move_on_after(_FAREWELL_SECONDS):
+            with contained("refusing a client"), client, suppress(OSError), trio.move_on_after(_FAREWELL_SECONDS):
                 connection: socket.socket | TlsSocket = client
                 if await self._uses_tls(client, _GREETING_SECONDS):
                     connection = await shake_hands(client, self._ports[listener_fd].context)

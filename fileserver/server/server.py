@@ -55,6 +55,7 @@ from fileserver.server.service.reader import Admit
 from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 from fileserver.store.store import Store
+from raftnode.containment import keep_running
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network import links
@@ -198,21 +199,24 @@ async def serve(
             nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
             nursery.start_soon(stop_if_different, directory, backend.comparison)
             nursery.start_soon(stop_if_superseded, directory, transport, node, store)
-            tasks: Sequence[Callable[[], Awaitable[object]]] = (
+            chores: Tasks = (
                 partial(backend.memory.watch, store, blobs),
                 partial(backend.disk.watch, directory),
                 partial(backend.date_exchange.run, _log_event),
+                partial(backend.survey.run, store, directory),
+                encryption.follow_files,
+                *renewing,
+            )
+            tasks: Sequence[Callable[[], Awaitable[object]]] = (
+                *(partial(keep_running, chore, trio.sleep) for chore in chores),
                 *blobs.tasks(),
                 backend.watch,
-                partial(backend.survey.run, store, directory),
                 Eraser(store, node, storage, runtime, _log_event).run,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
                 pruner_for(service, node, runtime, backend.date).run,
                 Compactor(service, runtime.signal, runtime.sleep, lambda: node.raft.is_leader).run,
                 *sealing_job_for(store, node, blobs, runtime, _blob_options(config).memory_bytes).tasks(),
                 gateway.run,
-                encryption.follow_files,
-                *renewing,
                 *admitting,
             )
             for task in tasks:

@@ -408,6 +408,8 @@ class Transport:
             self._warn(subject, f"{why}, but this port is only for servers of the cluster")
         except OSError:
             pass  # Closed before the handshake, as by a port scan or a health check.
+        except Exception:  # noqa: BLE001 - anybody can connect, so that must not stop the server
+            _log.exception("a handshake has failed")
         finally:
             if not stays_open:
                 link.close()

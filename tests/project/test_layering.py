@@ -77,6 +77,7 @@ FOLDERS = {
     "raftnode": (
         "buffers",
         "histogram",
+        "containment",
         "runtime",
         "attachments",
         "versions",

@@ -35,6 +35,7 @@ from fileserver.server.certificates.authority import Authority, own_files
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
+from raftnode.containment import contained
 from raftnode.network.tls.files import CertificateError, TlsFiles
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
@@ -167,11 +168,13 @@ class AdmissionDesk:
         """Add the machines that have asked, one at a time, until cancelled."""
         async for applicant in self._arrivals:
             if applicant in self._outcomes:
-                try:
-                    outcome = await self._add(applicant)
-                except _RefusedError as error:
-                    _log.warning("a server can't join", extra={"client": str(applicant.client), "why": str(error)})
-                    outcome = invalid(str(error))
+                outcome: int | Error = invalid("the leader has failed to add this server; its log says why")
+                with contained("adding a server"):
+                    try:
+                        outcome = await self._add(applicant)
+                    except _RefusedError as error:
+                        _log.warning("a server can't join", extra={"client": str(applicant.client), "why": str(error)})
+                        outcome = invalid(str(error))
                 if applicant in self._outcomes:
                     self._outcomes[applicant] = outcome
 

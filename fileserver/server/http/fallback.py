@@ -24,6 +24,7 @@ from fileserver.host.listeners import other_machine
 from fileserver.host.probes import response_for, text_response
 from fileserver.host.responses import Response, head_of
 from fileserver.host.tls_acceptor import TlsPort
+from raftnode.containment import contained
 from raftnode.network.sockets.connection_slots import ConnectionSlots
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
@@ -53,7 +54,7 @@ async def serve_http(
         respond = (lambda _: too_many) if limits.is_full(address) else answer
         limits.add(address)
         try:
-            with slots.occupy():
+            with contained("an HTTP connection"), slots.occupy():
                 await serve_connection(stream if tls is None else await _encrypted(stream, tls), respond)
         finally:
             limits.remove(address)

@@ -53,6 +53,7 @@ from fileserver.host.shared_number import SharedNumber
 from fileserver.host.tls import Encryption
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.http.fallback import serve_http
+from raftnode.containment import contained
 from raftnode.eventloop.threads import run_in_thread
 
 SILENCE_SECONDS: Final = 2.0
@@ -200,7 +201,8 @@ class GatewayProcess:
 
         async def converse(scope: trio.CancelScope) -> None:
             nonlocal has_ended
-            await self._converse(channel)
+            with contained("answering the gateway"):
+                await self._converse(channel)
             has_ended = True
             scope.cancel()
 
@@ -303,7 +305,10 @@ class GatewayProcess:
         for _, _, data in ancillary:
             for descriptor in array("i", data):
                 client = socket.socket(fileno=descriptor)
-                self._serve_client(client, *receive_introduction(client))
+                try:
+                    self._serve_client(client, *receive_introduction(client))
+                except OSError:  # The system can't watch another socket. The gateway's other connections still work.
+                    client.close()
         return received
 
     def _answer_alone(self, why: str, request: Head) -> Response:

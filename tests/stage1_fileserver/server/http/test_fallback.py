@@ -290,3 +290,17 @@ async def test_connections_per_address(nursery: trio.Nursery) -> None:
             for stream, status in ((second, b" 503 "), (first, b" 200 ")):
                 await stream.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
                 assert status in (await read_response(stream))[0]
+
+
+async def test_a_bug_in_an_answer_costs_only_its_connection(nursery: trio.Nursery) -> None:
+    def answer_badly(request: Head) -> Response:
+        return respond(b"GET", request.raw_path, lambda: STATUS, lambda: STATUS["metrics"])
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        nursery.start_soon(serve_http, [listener], answer_badly, nursery)
+        async with await trio.open_tcp_stream(*listener.getsockname()) as stream:
+            await stream.send_all(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n")
+            assert await stream.receive_some() == b""
+        async with await trio.open_tcp_stream(*listener.getsockname()) as stream:
+            await stream.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
+            assert (await read_response(stream))[1] == b"ok\n"
