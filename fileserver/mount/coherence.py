@@ -65,6 +65,13 @@ class Coherence:
 
     async def follow(self) -> None:
         """Pass on events until cancelled. Caches aren't used while the watch can't prove that it works."""
+        try:
+            await self._follow()
+        except Exception:
+            self._nodes.doubt_all()  # An event may have been lost, and this may be called again.
+            raise
+
+    async def _follow(self) -> None:
         driver, answers = self._remote.driver, self._answers
         while True:
             try:

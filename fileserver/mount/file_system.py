@@ -20,9 +20,11 @@ import errno
 import math
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from itertools import count
+from operator import call
 from typing import Final
 
 import attrs
@@ -103,8 +105,11 @@ class FileSystem:
         self.was_empty = False
         """Whether the folder had no files at the start, which may be due to a typing error."""
 
-    async def start(self) -> None:
-        """Check that the folder can be mounted, and start the background tasks. Raises ClientError."""
+    async def start(self, run: Callable[[Callable[[], Awaitable[None]]], Awaitable[None]] = call) -> None:
+        """Check that the folder can be mounted, and start the background tasks. Raises ClientError.
+
+        ``run`` runs each background task. By default an exception ends the task, which a simulation notices.
+        """
         session, folder = self._remote.session, self._nodes.root.name
         self.was_empty = not files_in(await session.call(ListFiles(folder, limit=1))) and self._options.at is None
         if self.was_empty and folder:
@@ -125,12 +130,15 @@ class FileSystem:
             await session.call(MayWrite(folder or name_of(b"\0")))  # Only a permission for all files covers that name.
             self._may_write_all = True
         await self._coherence.start()
-        self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
-        self._tasks.append(session.driver.spawn(self._coherence.end_trust_in_time, "end trust"))
-        self._tasks.append(session.driver.spawn(self._nodes.former_names.follow, "follow drops"))
-        self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
-        self._tasks.append(session.driver.spawn(self._tree.times.save_after_pauses, "save times"))
-        self._tasks.append(session.driver.spawn(lambda: self._lease.keep(lambda: self._locks.needs_lease), "renew"))
+        chores: dict[str, Callable[[], Awaitable[None]]] = {
+            "follow changes": self._coherence.follow,
+            "end trust": self._coherence.end_trust_in_time,
+            "follow drops": self._nodes.former_names.follow,
+            "save edits": self._contents.save_after_pauses,
+            "save times": self._tree.times.save_after_pauses,
+            "renew": lambda: self._lease.keep(lambda: self._locks.needs_lease),
+        }
+        self._tasks.extend(session.driver.spawn(partial(run, chore), name) for name, chore in chores.items())
 
     @property
     def has_lost_writes(self) -> bool:

@@ -18,6 +18,7 @@ from fileserver.gateway.http.tls import HttpsAcceptor
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.ports import BACKLOG
 from fileserver.host.tls_acceptor import TlsPort
+from raftnode.containment import keep_running
 
 _CHECK_SECONDS: Final = 0.25
 """How often to look for silent clients. A timer for each request would cost more."""
@@ -41,7 +42,7 @@ class Port:
         """Serve until ``stop`` is set. Then close the sockets, and give requests ``last_seconds`` to finish."""
         loop, connections = asyncio.get_running_loop(), self._shared.connections
         with ExitStack() as accepting:
-            accepting.callback(asyncio.create_task(self._check_deadlines()).cancel)
+            accepting.callback(asyncio.create_task(keep_running(self._check_deadlines, asyncio.sleep)).cancel)
             if self._tls is None:
                 for each in listeners:
                     server = await loop.create_server(partial(Connection, self._shared), sock=each, backlog=BACKLOG)

@@ -16,6 +16,7 @@ from fileserver.host.http_limits import LINGER_SECONDS, REQUEST_SECONDS, Connect
 from fileserver.host.listeners import other_machine
 from fileserver.host.tls import CHECK_SECONDS, Encryption, InUse
 from fileserver.host.tls_acceptor import REFUSALS_MAX, TlsPort
+from raftnode.containment import contained
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1
@@ -31,7 +32,8 @@ def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) ->
     def follow() -> None:
         while True:
             time.sleep(CHECK_SECONDS)
-            encryption.renew()
+            with contained("following the certificates"):
+                encryption.renew()
 
     threading.Thread(target=follow, daemon=True).start()
     return encryption

@@ -22,6 +22,7 @@ from fileserver.mount.fuse.mounting import LostWritesError, MountBrokeError, Mou
 from fileserver.mount.fuse.operations import Operations, Request
 from fileserver.mount.fuse.wire import Feature
 from fileserver.mount.options import Options
+from raftnode.containment import keep_running
 
 FEATURES = sum(Feature)
 """What a mount uses if the kernel offers it."""
@@ -58,7 +59,7 @@ class Mount:
 
         ``on_mounted`` is told whether the folder is empty.
         """
-        self._starting = asyncio.create_task(self._files.start())
+        self._starting = asyncio.create_task(self._files.start(partial(keep_running, sleep=asyncio.sleep)))
         await asyncio.wait([self._starting])
         if self._starting.cancelled():
             return

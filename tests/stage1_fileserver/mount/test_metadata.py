@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,10 +15,12 @@ from fileserver.client import Client
 from fileserver.client.options import Options as ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.config import Address
+from fileserver.mount.contents import Contents
 from fileserver.mount.file_system import FileSystem
 from fileserver.mount.fuse.invalidations import Invalidations
 from fileserver.mount.interface import ROOT, Process
 from fileserver.mount.options import Options
+from raftnode.containment import keep_running
 from tests.support.mounts import MakeMount, error_of, until
 
 OWN = str(os.getuid()), str(os.getgid())
@@ -144,3 +147,25 @@ def test_only_making_or_removing_a_directory_dates_its_parent(a: Path, client: C
     removed = parent_times()
     client.write(f"{folder}parent/child/", b"")
     assert made < removed < parent_times()
+
+
+def test_a_background_task_that_fails_begins_again(
+    address: Address, folder: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    errors, has_recovered = [OSError(errno.EMFILE, "Too many open files")], asyncio.Event()
+
+    async def save_after_pauses(_: Contents) -> None:
+        if errors:
+            raise errors.pop()
+        has_recovered.set()
+
+    async def run() -> None:
+        session = asyncio_session(ClientOptions((address,)))
+        files = FileSystem(session, Invalidations(), Options(folder.encode()))
+        await files.start(partial(keep_running, sleep=lambda _: asyncio.sleep(0)))
+        await asyncio.wait_for(has_recovered.wait(), 10)
+        await files.close()
+        await session.close()
+
+    monkeypatch.setattr(Contents, "save_after_pauses", save_after_pauses)
+    asyncio.run(run())
