@@ -36,6 +36,8 @@ from fileserver.host.traffic import Who
 _BUFFER_BYTES: Final = 512 * 1024
 """Stop reading while the API hasn't taken this much of a body."""
 _UNCOUNTED_BYTES_MAX: Final = 128 * 1024
+_TURN_BYTES: Final = 64 * 1024
+"""Others get a turn after this much of a response. A socket takes megabytes, and pieces may be ready at once."""
 _UNAUTHENTICATED_SHARE: Final = 4
 """Strangers get only this part of the budget for unread responses, so that they can't block the users."""
 _TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
@@ -461,7 +463,7 @@ class Connection(asyncio.Protocol):
 
     async def _stream(self, content: Pieces, size: int | None, is_chunked: bool) -> None:
         """Send a body. If it fails or has another size than announced, cut the connection, so that the client knows."""
-        self._state, sent_bytes = _State.STREAMING, 0
+        self._state, sent_bytes, turn_ends_at = _State.STREAMING, 0, _TURN_BYTES
         try:
             while not self._transport.is_closing():
                 self._deadline = monotonic() + REQUEST_SECONDS if self._has_eof else math.inf
@@ -473,6 +475,9 @@ class Connection(asyncio.Protocol):
                 if size is not None and sent_bytes > size:
                     break
                 self._write(b"%x\r\n%b\r\n" % (len(piece), bytes(piece)) if is_chunked and piece else piece)
+                if sent_bytes >= turn_ends_at and sent_bytes != size:
+                    turn_ends_at = sent_bytes + _TURN_BYTES
+                    await asyncio.sleep(0)
                 while not self._is_writable:
                     self._deadline = math.inf
                     await self._change()

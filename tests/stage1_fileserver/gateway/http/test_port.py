@@ -406,3 +406,21 @@ def test_unread_responses_have_a_budget() -> None:
             assert len(unread.read()) == WHOLE
         slow.sendall(head("GET /whole"))
         assert len(body_on(slow)) == WHOLE
+
+
+def test_others_get_turns_while_a_socket_has_room() -> None:
+    """Hundreds of downloads that each fill their socket in one turn would stall the gateway."""
+    order = []
+
+    async def produce(_path: str) -> AsyncGenerator[bytes, None]:
+        for _ in range(8):
+            order.append("piece")
+            asyncio.get_running_loop().call_soon(order.append, "other")
+            yield PIECE
+
+    with serving() as port:
+        port.produce = produce
+        with port.connect(b"GET /short HTTP/1.1\r\nHost: localhost\r\n\r\n") as client, suppress(ConnectionError):
+            while client.recv(1 << 20):
+                pass
+    assert order == ["piece", "other"] * 8
