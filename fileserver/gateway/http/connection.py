@@ -344,6 +344,8 @@ class Connection(asyncio.Protocol):
                         await self._change()
                     finally:
                         waiting.pop(self, None)
+        except asyncio.CancelledError:
+            pass  # The task would keep the traceback, and with it the response's content, in a cycle.
         except Exception:  # noqa: BLE001 - only this connection ends
             _log.exception("can't send an HTTP response")
             self._transport.abort()

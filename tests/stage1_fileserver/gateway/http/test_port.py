@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import hashlib
 import socket
 import ssl
@@ -424,3 +425,24 @@ def test_others_get_turns_while_a_socket_has_room() -> None:
             while client.recv(1 << 20):
                 pass
     assert order == ["piece", "other"] * 8
+
+
+def test_a_download_that_is_broken_off_leaves_no_content_to_the_collector() -> None:
+    """The collector counts objects, not bytes, so hundreds of megabytes could wait for it."""
+    is_freed = threading.Event()
+
+    class Piece(bytes):
+        def __del__(self) -> None:
+            is_freed.set()
+
+    async def produce(_path: str) -> AsyncGenerator[bytes, None]:
+        yield Piece(b"x")
+        await asyncio.sleep(PATIENCE)
+
+    with ExitStack() as stack, serving() as port:
+        gc.disable()
+        stack.callback(gc.enable)
+        port.produce = produce
+        with port.connect(b"GET /large HTTP/1.1\r\nHost: localhost\r\n\r\n") as client:
+            client.recv(1, socket.MSG_PEEK)  # Closing with unread input resets the connection.
+        assert is_freed.wait(10)
