@@ -151,6 +151,15 @@ def test_a_transaction_whose_upload_was_lost_can_be_sent_again() -> None:
     assert content_of_file(store, b"b") == b"two"
 
 
+def test_the_estimate_leaves_out_forgotten_clients() -> None:
+    clients = new_store().clients
+    for number in range(10_000):
+        clients.record(b"%d" % number, 1, 0, number * SECOND_US // 10)
+    assert clients.estimate_remembered(1000 * SECOND_US) == 10_000
+    assert 5000 <= clients.estimate_remembered(4100 * SECOND_US) < 6100
+    assert clients.estimate_remembered(4600 * SECOND_US) == 0
+
+
 def test_a_snapshot_does_not_copy_the_clients() -> None:
     store = new_store()
     for number in range(10_000):

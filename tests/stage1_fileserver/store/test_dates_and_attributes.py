@@ -125,8 +125,9 @@ def test_a_snapshot_holds_no_content_that_it_has_written() -> None:
 @pytest.mark.parametrize(
     "groups",
     [
-        [(1, [0], [b""], [0], [b"\x81"])],
-        [(1, [0], [b""], [0], [cbor2.dumps([["mode", 600]])])],
+        [(1, [0], [b""], b"short")],
+        [(1, [0], [b""], 0, [b"\x81"])],
+        [(1, [0], [b""], 0, [cbor2.dumps([["mode", 600]])])],
         [("1", [0], [b""])],
         [(1, [], [])],
         [(1, [0], [])],
