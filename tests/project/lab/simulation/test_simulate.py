@@ -184,6 +184,10 @@ def test_who_ends_it_is_told_what_was_done(monkeypatch: pytest.MonkeyPatch, numb
         signal.raise_signal(number)
 
     monkeypatch.setattr(simulate, "campaign", interrupted)
-    result = call("--seeds", "5", "--jobs", "1")
+    inherited = signal.signal(signal.SIGHUP, signal.SIG_DFL)  # Under nohup, it would rightly stay ignored.
+    try:
+        result = call("--seeds", "5", "--jobs", "1")
+    finally:
+        signal.signal(signal.SIGHUP, inherited)
     assert result.exit_code == 130
     assert last_line(result).startswith("0 seeds")
