@@ -129,22 +129,21 @@ class ClientTable:
         If one of them has a `known_result`, or its client is forgotten, record nothing and return False.
         """
         oldest_us = clock_us - REMEMBERED_US
-        shards = self._last.shards
         changes: dict[bytes, LastChange] = {}
         new = []
-        for client, number, version in zip(clients, numbers, versions, strict=True):
+        known = self._last.get_all(clients, _UNKNOWN)
+        for client, number, version, last in zip(clients, numbers, versions, known, strict=True):
             if number:
-                before = changes.get(client) or shards[hash(client) % SHARDS].get(client)
-                if before is None and number == 1:
+                before = changes.get(client, last)
+                if before is _UNKNOWN and number == 1:
                     new.append(client)
-                elif before is None or number <= before[0] or before[2] <= oldest_us:
+                elif before is _UNKNOWN or number <= before[0] or before[2] <= oldest_us:
                     return False
                 changes[client] = (number, version, clock_us)
-        for client, change in changes.items():
-            shard = shards[hash(client) % SHARDS]
-            if self._views and client in shard:
+        if self._views:
+            for client in changes.keys() - new:
                 self._save(client)
-            shard[client] = change
+        self._last.set_all([*changes], changes.values())
         for client in new:
             self._remove_forgotten(clock_us)
             self._queue.append(client)

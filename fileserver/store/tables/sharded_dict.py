@@ -58,12 +58,13 @@ class ShardedDict(MutableMapping[_Key, _Value]):
     def get_all(self, keys: Iterable[_Key], default: _Value) -> Iterator[_Value]:
         """Look up keys lazily, without a line of Python for each."""
         keys, again = tee(keys)
-        return map(dict.get, self._shards_of(again), keys, repeat(default))
+        return map(dict.get, self.shards_of(again), keys, repeat(default))
 
     def set_all(self, keys: Sequence[_Key], values: Iterable[_Value]) -> None:
         """Add keys or replace their values."""
-        for shard, key, value in zip(self._shards_of(keys), keys, values, strict=True):
+        for shard, key, value in zip(self.shards_of(keys), keys, values, strict=True):
             shard[key] = value
 
-    def _shards_of(self, keys: Iterable[_Key]) -> Iterator[dict[_Key, _Value]]:
+    def shards_of(self, keys: Iterable[_Key]) -> Iterator[dict[_Key, _Value]]:
+        """Return the shard of each key, without a line of Python for each."""
         return map(self.shards.__getitem__, map(mod, map(hash, keys), repeat(SHARDS)))

@@ -293,15 +293,15 @@ class FileTable:
 
         The files get the versions after ``version``. ``deadlines`` and ``attributes`` may be empty if none has any.
         """
-        shards, is_plain, place = self.files.shards, not (deadlines or attributes or self.views), -1
+        is_plain, place = not (deadlines or attributes or self.views), -1
         count = len(names)
         old_versions, old_sizes, old_dates = [0] * count, [0] * count, [0] * count
         all_old_attributes: list[Attributes] = [()] * count
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
-        for name in names:
-            files = shards[hash(name) % SHARDS]
-            old_version, expiry, old_size, old_content, old_attributes, old_date_us, origin = files.get(name, NO_FILE)
+        for files in self.files.shards_of(names):
             place += 1  # `enumerate` and `zip` are slower.
+            name = names[place]
+            old_version, expiry, old_size, old_content, old_attributes, old_date_us, origin = files.get(name, NO_FILE)
             version += 1
             old_versions[place] = old_version
             old_sizes[place] = old_size
