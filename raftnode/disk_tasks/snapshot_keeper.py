@@ -66,6 +66,9 @@ KEPT_FRACTION = 4
 """A quarter of the entries that a new snapshot covers stay available to followers."""
 MEMORY_FRACTION = 4
 """A quarter of the configured log size may be in memory."""
+LEAD_FRACTION = 6
+"""A backlog may get ahead of an open snapshot by this part of the state. With a fixed amount and a small log size, a
+large state would be written again for every few entries."""
 MEMORY_DROPPED_FRACTION = 4
 """If there is more, a quarter of that is dropped."""
 NO_ROOM_PAUSE_US = 5_000_000
@@ -127,6 +130,8 @@ class SnapshotKeeper:
         self._is_reading_state = False
         self._begun_at_bytes = 0
         """How many of the applied bytes the snapshot covers that is being made."""
+        self._lead_bytes_max = self._memory_bytes_max
+        """How much more a starting server may apply meanwhile."""
         self._is_requested = False
         """Whether to make a snapshot although none is due; for example because the newest one is damaged."""
         self._without_fallback: SnapshotMeta | None = None
@@ -144,6 +149,7 @@ class SnapshotKeeper:
         """Determine how much log leads to the next snapshot."""
         wanted_bytes = min(LOG_GROWTH * latest.size_bytes, LOG_GROWTH_MAX * self._log_bytes_max)
         self._due_log_bytes = max(self._log_bytes_max, wanted_bytes)
+        self._lead_bytes_max = max(self._memory_bytes_max, latest.size_bytes // LEAD_FRACTION)
 
     @property
     def _is_due(self) -> bool:
@@ -155,7 +161,7 @@ class SnapshotKeeper:
     @property
     def is_outpaced(self) -> bool:
         """Whether much was applied since a snapshot began, which holds whatever has been overwritten since."""
-        return self._is_reading_state and self._applied_bytes - self._begun_at_bytes > self._memory_bytes_max
+        return self._is_reading_state and self._applied_bytes - self._begun_at_bytes > self._lead_bytes_max
 
     def check(self, applied_bytes: int) -> None:
         """Make a snapshot if it is due, and limit the log's memory. Call this after applying entries."""

@@ -61,3 +61,26 @@ async def test_a_starting_server_lets_its_snapshot_finish_before_it_applies_much
         assert len(follower.items) < 100
         monkeypatch.undo()
         await cluster.settle()
+
+
+async def test_a_small_log_limit_does_not_make_a_starting_server_take_a_snapshot_for_each_entry(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run_slowly(function, *arguments):
+        made.update(map(str, snapshots(follower)))
+        await trio.sleep(0.001 if follower.machine.snapshots_open else 0)
+        return function(*arguments)
+
+    made: set[str] = set()
+    monkeypatch.setattr(snapshot_keeper, "WRITE_BYTES", 1)
+    monkeypatch.setattr(node, "APPLY_SLICE_US", 0)
+    async with open_cluster(3) as cluster:
+        leader = await cluster.wait_leader()
+        follower = cluster.others(leader)[0]
+        await append_in_tens(leader, 600, b"x" * 500)
+        await cluster.settle()
+        await follower.kill()
+        follower.snapshot_log_bytes, follower.run_blocking = 1, run_slowly
+        await follower.start()
+        await cluster.settle()
+    assert 1 < len(made) < 60
