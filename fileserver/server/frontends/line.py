@@ -14,7 +14,7 @@ from fileserver.model.answers import Answer, Contents, Details, Done, EventPage,
 from fileserver.model.commands import Aborted, Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Denied, Error, WatchTooSlow, invalid
-from fileserver.model.files import Origin
+from fileserver.model.files import Name, Origin
 from fileserver.model.queries import (
     Dump,
     FindInstant,
@@ -78,6 +78,7 @@ from fileserver.server.service.service import Service
 from fileserver.server.service.staging import NO_ROOM
 from fileserver.server.service.tally import MOUNT
 from fileserver.server.service.watches import Subscription
+from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
 
 _READS: Final = frozenset(
     {Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log, FindVersion, ListVersions, ListAllVersions}
@@ -404,7 +405,13 @@ class LineConversation(Conversation[Request]):
             if isinstance(found, Contents):
                 return encode_contents(found)
             return None if found is None else encode_error(found)
+        if type(request) is ReadRange and request.version is None and self._is_in_one_piece(request.name):
+            return self._answer_query(request)  # So is a small get of S3.
         return self._service.run_unit(self, request, self._answer_query, request)
+
+    def _is_in_one_piece(self, name: Name) -> bool:
+        file = self._service.store.table.get(name)
+        return file is not None and type(file.content) is bytes and len(file.attributes) <= FEW_ATTRIBUTES
 
     def _answer_query(self, query: Query | AdminRequest) -> Reply | None:
         match query:
