@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from fileserver.model.contents import PIECE_BYTES
-from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, noise
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, eventually, noise
 from tests.support.line_client import LineClient, change, connected
 
 
@@ -31,10 +31,17 @@ async def test_the_pieces_of_a_file_are_limited_but_appends_to_it_are_not(make_c
     async with connected(cluster.port(1)) as client:
         seed = noise(1, PIECE_BYTES + 1)
         await client.write("seed", seed)
-        await join(client, "seed", 1, 1)
-        for doublings in range(9):
-            assert (await join(client, "f", 1 << doublings, 2)).startswith(b"OK")
-        assert (await join(client, "f", 1 << 9, 2)).startswith(b"ERR_CMD_ERR the file would consist of more than")
+
+        async def is_refused() -> bool:
+            """Double a file's pieces ten times. A compaction in between merges them, and then nothing is refused."""
+            await join(client, "seed", 1, 1)
+            for doublings in range(9):
+                assert (await join(client, "f", 1 << doublings, 2)).startswith(b"OK")
+            reply = await join(client, "f", 1 << 9, 2)
+            assert reply.startswith((b"OK", b"ERR_CMD_ERR the file would consist of more than"))
+            return not reply.startswith(b"OK")
+
+        await eventually("the tenth doubling is refused", is_refused)
         assert (await client.read("f")).content == seed[:1] * (1 << 9)
         assert (await commit(client, [change("append", "f", b"x")] * 10)).startswith(b"OK")
         assert (await commit(client, [change("append", "f", b"x")] * 1000)).startswith(b"OK")
