@@ -14,7 +14,7 @@ from fileserver.model.answers import Answer, Contents, Details, Done, EventPage,
 from fileserver.model.commands import Aborted, Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Denied, Error, WatchTooSlow, invalid
-from fileserver.model.files import Name, Origin
+from fileserver.model.files import Origin
 from fileserver.model.queries import (
     Dump,
     FindInstant,
@@ -405,12 +405,12 @@ class LineConversation(Conversation[Request]):
             if isinstance(found, Contents):
                 return encode_contents(found)
             return None if found is None else encode_error(found)
-        if type(request) is ReadRange and request.version is None and self._is_in_one_piece(request.name):
+        if self.is_relayed and type(request) is ReadRange and self._is_small(request):
             return self._answer_query(request)  # So is a small get of S3.
         return self._service.run_unit(self, request, self._answer_query, request)
 
-    def _is_in_one_piece(self, name: Name) -> bool:
-        file = self._service.store.table.get(name)
+    def _is_small(self, query: ReadRange) -> bool:
+        file = self._service.store.table.get(query.name) if query.version is None else None
         return file is not None and type(file.content) is bytes and len(file.attributes) <= FEW_ATTRIBUTES
 
     def _answer_query(self, query: Query | AdminRequest) -> Reply | None:
