@@ -94,7 +94,7 @@ class Selection:
             if SEPARATOR in name:
                 self.has_kept_versions |= bool(self._choice.target_of(name.partition(SEPARATOR)[0]))
                 continue
-            if is_live_lock(file):  # It would name a holder that has gone, or displace the present one.
+            if is_live_lock(file):  # The copy would name a holder that has gone, or displace the present one.
                 continue
             while stems and not name.startswith(stems[-1]):
                 stems.pop()

@@ -94,7 +94,7 @@ class _Group(NamedTuple):
     """The content, or what stands for it."""
     dates: Sequence[int]
     attributes: Sequence[bytes]
-    """Empty if there are none."""
+    """Empty if no replaced version has attributes."""
 
 
 def history_chunks(history: History, current_versions: Container[int], writer: PieceWriter) -> Iterator[bytes]:
