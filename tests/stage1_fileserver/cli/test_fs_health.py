@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from fileserver.cli.fs_commands.admin import status_table
 from fileserver.cli.fs_commands.admin.status_table import Row
 from fileserver.cli.fs_commands.admin.verdict import Verdict, judge
 from fileserver.cli.fs_commands.errors import how_to_reach
@@ -123,6 +124,25 @@ def test_the_cluster_that_recover_has_left_must_not_serve(
 
     obstacles = judge([row(1, [1], 1), row(2, old_ids, leader)], 90).obstacles
     assert [each.startswith("host:2 serves another cluster") for each in obstacles] == [True] * is_rival
+
+
+@pytest.mark.parametrize("stops", [False, True], ids=["running", "stopping"])
+def test_another_cluster_at_the_address_of_a_member_is_not_judged_instead(
+    stops: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def status(server_id: int, ids: Collection[int], leader: int | None) -> dict[str, Any]:
+        servers = [{"id": each, "client": f"127.0.0.1:{each}", "voter": True, "alive": True} for each in ids]
+        own = {"id": server_id, "cluster": "c", "cluster_id": str(server_id), "leader": leader, "servers": servers}
+        return own | {"term": 5, "applied_index": 90, "commit_index": 90}
+
+    statuses = {1: status(1, [1], 1), 2: status(2, [1, 2], None)}
+
+    def status_of(address: Address, **_options: object) -> dict[str, Any] | str:
+        return statuses.pop(2, DOWN) if stops and address.port == 2 else statuses[address.port]
+
+    monkeypatch.setattr(status_table, "_status_of", status_of)
+    done = invoke("fs", "--servers", "127.0.0.1:2", "health")
+    assert done.returncode == 4, done.stdout
 
 
 def test_a_standalone_server(alone: Address) -> None:

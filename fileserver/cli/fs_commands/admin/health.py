@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.admin.status_table import Row, ask_all
-from fileserver.cli.fs_commands.admin.verdict import Verdict, commit_index_of, judge
+from fileserver.cli.fs_commands.admin.verdict import Verdict, as_named, cluster_id_of, commit_index_of, judge
 from fileserver.cli.fs_commands.connection import tls_for
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import print_json
@@ -67,10 +67,12 @@ def health(context: click.Context, wait: float, without: tuple[int, ...], as_jso
 
 def _await_verdict(context: click.Context, deadline: float, without: Collection[int]) -> Verdict:
     is_guess = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
-    servers: Sequence[Address] = context.obj["servers"]
+    given: Sequence[Address] = context.obj["servers"]
+    servers, cluster_id = given, None
 
     def ask(addresses: Sequence[Address]) -> list[Row]:
-        return ask_all(addresses, is_guess=is_guess, tls=tls_for(context, addresses), seconds=ANSWER_SECONDS)
+        rows = ask_all(addresses, is_guess=is_guess, tls=tls_for(context, addresses), seconds=ANSWER_SECONDS)
+        return as_named(rows, given, cluster_id)
 
     while True:
         rows = ask(servers)
@@ -79,10 +81,11 @@ def _await_verdict(context: click.Context, deadline: float, without: Collection[
         if any(row.answers for row in rows):
             # Remember all members, since the named server may be the next to stop.
             servers = [row.address for row in sorted(rows, key=lambda row: not row.is_named)]
+            cluster_id = cluster_id_of(rows) or cluster_id
             if verdict.obstacles:  # Clients keep writing, so a server is only behind if it lacks what is older.
                 verdict = judge(ask(servers), commit_index, without)
         elif is_guess:  # A server that is starting on this machine may not have registered yet.
-            servers = tuple(dict.fromkeys((*default_servers(), *context.obj["servers"])))
+            servers = given = tuple(dict.fromkeys((*default_servers(), *context.obj["servers"])))
         if verdict.members and (unknown := set(without).difference(verdict.members)):
             fail(f"--without: the cluster has no {named(unknown)}, only {named(verdict.members)}")
         if not verdict.obstacles or time.monotonic() >= deadline:

@@ -10,6 +10,7 @@ import attrs
 from fileserver.cli.fs_commands.admin.status_table import Row
 from fileserver.cli.fs_commands.errors import how_to_reach
 from fileserver.client import UnreachableError
+from fileserver.config import Address
 from fileserver.local_cluster.registry import USUAL_SERVERS
 from fileserver.model.problems import CRITICAL, Status, named, problems_of
 
@@ -31,6 +32,27 @@ class Verdict:
 def commit_index_of(rows: Sequence[Row]) -> int:
     """Return how far the log is known to be committed."""
     return max((status["commit_index"] for status in _of_one_cluster(rows)), default=0)
+
+
+def cluster_id_of(rows: Sequence[Row]) -> str | None:
+    """Return the id of the cluster that `judge` would judge, if a server knows it."""
+    return next((each["cluster_id"] for each in _of_one_cluster(rows) if each.get("cluster_id")), None)
+
+
+def as_named(rows: Sequence[Row], given: Collection[Address], cluster_id: str | None) -> list[Row]:
+    """Keep to the cluster of the given addresses, although those of its members have been asked as well.
+
+    Another cluster may answer at a member's address. While no given address answers, ``cluster_id`` tells them apart.
+    """
+    rows = [attrs.evolve(row, is_named=row.address in given) for row in rows]
+    if cluster_id is None or any(row.is_named and row.answers for row in rows):
+        return rows
+    return [
+        row
+        if isinstance(row.status, str) or row.status.get("cluster_id") in (None, cluster_id)
+        else attrs.evolve(row, status="a server of another cluster has its address")
+        for row in rows
+    ]
 
 
 def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ()) -> Verdict:
