@@ -166,6 +166,11 @@ def _peers(status: Status, server: str) -> _Found:
     for refusal in status.get("refusals", ()):
         message = f"{server} can't connect to server {refusal['id']}: {refusal['why']}"
         yield "peer_refused", message, "Compare the certificates, releases and configurations of the two servers."
+    for each in status.get("rivals", ()):
+        rival = f"server {each['id']} at {each['host']} belongs to another cluster"
+        message = f"{rival} that also counts {server} as a member, so clients may use either cluster"
+        advice = "After `recover` or `restore`, stop the servers of the old cluster, and move their directories away."
+        yield "peer_refused", message, advice
     for each in status.get("duplicates", ()):
         message = f"server {each['id']} runs twice, at {' and '.join(each['addresses'])}, which can lose changes"
         advice = "Stop the copy now, and move its directory away. A further machine needs an id of its own."

@@ -148,6 +148,7 @@ async def serve(
             _wall_us,
             certificates=encryption.status,
             duplicates=transport.duplicates,
+            rivals=transport.rivals,
         )
         admit, admitting = _admissions(config, node, store, runtime)
         service = Service(

@@ -59,6 +59,7 @@ _WARNINGS_MAX = 256
 """How many subjects to remember the last warning of."""
 _DUPLICATE_SECONDS = 10
 """A server that still runs dials again well within this time."""
+_RIVALS_MAX = 16
 
 
 class _RefusedError(Exception):
@@ -114,6 +115,8 @@ class Transport:
     """Incoming connections before their handshake."""
     _warnings: dict[str, str] = attrs.field(factory=dict, init=False)
     """The last warning about each subject, so that it isn't repeated."""
+    _rivals: dict[tuple[int, str], float] = attrs.field(factory=dict, init=False)
+    """When each of the `rivals` dialled last, by its id and host. The latest comes last."""
 
     def __attrs_post_init__(self) -> None:
         if self.identity.server_id in self.peers:
@@ -169,6 +172,14 @@ class Transport:
             {"id": server_id, "addresses": peer.duplicate[1]}
             for server_id, peer in sorted(self._peers.items())
             if peer.duplicate is not None and trio.current_time() < peer.duplicate[0] + _DUPLICATE_SECONDS
+        ]
+
+    def rivals(self) -> list[dict[str, object]]:
+        """Return the ``id`` and ``host`` of each running server of another cluster that counts this one as a member."""
+        return [
+            {"id": server_id, "host": host}
+            for (server_id, host), dialled_at in sorted(self._rivals.items())
+            if trio.current_time() < dialled_at + _DUPLICATE_SECONDS
         ]
 
     def protocol_version(self, to: int) -> int | None:
@@ -400,6 +411,7 @@ class Transport:
                 stays_open = True
             else:
                 self._warn(subject, refusal)
+                self._note_rival(theirs, link.remote)
                 if supersedes(theirs, self.identity):
                     self.superseded.set()
         except trio.TooSlowError:
@@ -413,6 +425,16 @@ class Transport:
         finally:
             if not stays_open:
                 link.close()
+
+    def _note_rival(self, theirs: Hello, host: str) -> None:
+        """Remember a refused server if it belongs to another cluster of this name, and meant to dial this server."""
+        ours = self.identity
+        is_for_us = theirs.cluster == ours.cluster and theirs.recipient in (0, ours.server_id)
+        if is_for_us and 0 != theirs.cluster_id != ours.cluster_id != 0:
+            self._rivals.pop((theirs.server_id, host), None)
+            self._rivals[theirs.server_id, host] = trio.current_time()
+            if len(self._rivals) > _RIVALS_MAX:
+                del self._rivals[next(iter(self._rivals))]
 
     def _receive_on(self, link: Link, peer: Peer, hello: Hello) -> None:
         address, old = peer_address(hello.addresses), peer.incoming

@@ -73,6 +73,7 @@ class ClusterBackend:
         *,
         certificates: Callable[[], Sequence[Mapping[str, object]]] = list,
         duplicates: Callable[[], Sequence[Mapping[str, object]]] = list,
+        rivals: Callable[[], Sequence[Mapping[str, object]]] = list,
     ) -> None:
         """``store`` is what the node's machine changes. ``wall_us`` reads the wall clock, for the dates of files.
 
@@ -88,6 +89,7 @@ class ClusterBackend:
         self._config: Final = config
         self._certificates: Final = certificates
         self._duplicates: Final = duplicates
+        self._rivals: Final = rivals
         self._node: Final = node
         self._runtime: Final = runtime
         self._last_index_at_start: Final = node.raft.log.last_index
@@ -307,6 +309,7 @@ class ClusterBackend:
             "checkpoint": self.comparison.status(),
             "certificates": self._certificates(),
             "duplicates": self._duplicates(),
+            "rivals": self._rivals(),
         }
         return with_problems({**status, **self.date.status(), **more}, as_typed)
 

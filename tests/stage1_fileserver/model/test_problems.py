@@ -49,6 +49,7 @@ CASES = [
     ({"memory_full": True}, "memory_full", "refuses changes"),
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
     ({"refusals": [{"id": 3, "why": "bad certificate"}]}, "peer_refused", "to server 3: bad certificate"),
+    ({"rivals": [{"id": 3, "host": "a"}]}, "peer_refused", "server 3 at a belongs to another cluster"),
     ({"duplicates": [{"id": 3, "addresses": ["a:1", "b:1"]}]}, "duplicate_server", "3 runs twice, at a:1 and b:1"),
     (certificate(300 * DAY, 365 * DAY, "wrong key"), "certificate_refused", "(peer, http): wrong key"),
     (certificate(DAY + 3 * 3600, DAY), "certificate_refused", "only valid in 3 hours"),

@@ -589,3 +589,25 @@ async def test_a_server_that_runs_twice_is_reported(has_moved: bool, autojump_cl
         await trio.sleep(12)
         assert members[1].transport.duplicates() == []
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("cluster", "cluster_id", "is_rival"), [("demo", 8, True), ("demo", 7, False), ("demo", 0, False), ("b", 8, False)]
+)
+async def test_a_server_of_the_cluster_before_a_recovery_is_reported_while_it_runs(
+    cluster: str, cluster_id: int, is_rival: bool, autojump_clock: MockClock
+) -> None:
+    async with trio.open_nursery() as nursery:
+        _, members = memory_members(2)
+        members[1].options |= {"identity": Hello(cluster="demo", server_id=1, cluster_id=7)}
+        members[2].options |= {"identity": Hello(cluster=cluster, server_id=2, cluster_id=cluster_id)}
+        await nursery.start(members[1].run)
+        members[1].transport.set_peers({}, 0)
+        await nursery.start(members[2].run)
+        for seconds in (1, 12):
+            await trio.sleep(seconds)
+            assert members[1].transport.rivals() == [{"id": 2, "host": "2"}] * is_rival
+        await members[2].stop()
+        await trio.sleep(12)
+        assert members[1].transport.rivals() == []
+        nursery.cancel_scope.cancel()
