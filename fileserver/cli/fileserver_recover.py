@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -19,6 +19,7 @@ from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.host.programs import as_typed
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import tls_of
+from fileserver.model.problems import named
 from fileserver.server.directory import members_file, new_cluster
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
@@ -66,8 +67,13 @@ def recover(
         members = members_file.read(directory, config)
         if members is not None and config is not None:
             members = first_members(members, config)
-        if contents is None or members is None or contents.server_id not in members.servers:
+        if contents is None or members is None:
             fail(f"{directory} has no files of a server")
+        if contents.server_id not in members.servers:
+            fail(
+                f"server {contents.server_id} isn't a member of its cluster, which has {named(members.servers)}: "
+                "use the directory of a member, or restore a backup"
+            )
         _refuse_if_the_cluster_works(contents.server_id, members, _tls_for(directory, config, contents.server_id))
         _ask(directory, contents, members, yes=yes)
         new = new_cluster.make_new_cluster(
@@ -125,23 +131,24 @@ def _refuse_if_the_cluster_works(server_id: int, members: Members, tls: TlsFiles
     addresses = [server.client for other, server in members.servers.items() if other != server_id]
     tls = tls_of(addresses) or tls
 
-    def leader_at(address: Address) -> int | None:
+    def status_at(address: Address) -> dict[str, Any]:
         try:
             with Client(address, timeout_seconds=ANSWER_SECONDS, tls=tls) as client:
-                leader: int | None = client.status()["leader"]
-                return leader
+                return client.status()
         except (ClientError, CertificateError) as error:
             if accepts(address):
                 click.echo(f"{address} runs, but can't be asked whether the cluster works: {error}", err=True)
-            return None
+            return {}
 
     with ThreadPoolExecutor(len(members.servers)) as threads:
-        leaders = {*threads.map(leader_at, addresses)} - {None, server_id}
-    if leaders:
-        fail(
-            f"the cluster works without server {server_id}: server {leaders.pop()} leads it. Start server "
-            f"{server_id} as usual, with an empty directory if its files are damaged"
-        )
+        working = [each for each in threads.map(status_at, addresses) if each.get("leader") not in (None, server_id)]
+    if not working:
+        return
+    if any(member["id"] == server_id for status in working for member in status["servers"]):
+        advice = f"Start server {server_id} as usual, with an empty directory if its files are damaged"
+    else:
+        advice = f"Server {server_id} isn't a member any more: move its directory away, and add the machine again"
+    fail(f"the cluster works without server {server_id}: server {working[0]['leader']} leads it. {advice}")
 
 
 def _ask(directory: Path, contents: Contents, members: Members, *, yes: bool) -> None:

@@ -155,3 +155,11 @@ def test_a_new_cluster_is_only_made_when_the_user_agrees(data: Path) -> None:
     assert status == 2
     assert "without addresses: add --config cluster.json" in said
     assert contents_of(data) == before
+
+
+def test_a_removed_server_is_not_recovered(data: Path) -> None:
+    assert check("recover", "--yes", "--config", data / "cluster.json", data / "server-1")[0] == 0
+    (data / "server-2/members.json").write_bytes((data / "server-1/members.json").read_bytes())
+    status, said = check("recover", "--yes", data / "server-2")
+    assert status == 2
+    assert "server 2 isn't a member of its cluster, which has server 1: use the directory of a member" in said

@@ -306,3 +306,5 @@ def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> N
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id]['client']}: {command}", err=True)
     click.echo('set "new_cluster": false in every cluster.json', err=True)
+    join, invitation = as_typed("bin/fileserver join TOKEN"), as_typed("bin/fs members invite")
+    click.echo(f"if the cluster was made by init, run {join} there instead, with a token from {invitation}", err=True)
