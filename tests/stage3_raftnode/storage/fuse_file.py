@@ -12,7 +12,7 @@ import os
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Thread
 from typing import Final
@@ -40,7 +40,7 @@ class FuseFile:
             try:
                 request = os.read(device, _REQUEST_BYTES)
             except OSError as error:
-                if error.errno != errno.ENODEV:
+                if error.errno not in (errno.ENODEV, errno.ECONNABORTED):
                     raise
                 return
             _, operation, number, _ = _REQUEST_HEAD.unpack_from(request)
@@ -48,7 +48,9 @@ class FuseFile:
                 continue
             reply = self._reply(operation, request[_REQUEST_HEAD.size :])
             error_number, data = (errno.ENOSYS, b"") if reply is None else (0, reply)
-            os.write(device, _REPLY_HEAD.pack(_REPLY_HEAD.size + len(data), -error_number, number) + data)
+            # Closing a file doesn't wait for the release, so the unmount may have cancelled that request.
+            with suppress(FileNotFoundError):
+                os.write(device, _REPLY_HEAD.pack(_REPLY_HEAD.size + len(data), -error_number, number) + data)
 
     def _reply(self, operation: int, arguments: bytes) -> bytes | None:
         if operation == _INIT:
