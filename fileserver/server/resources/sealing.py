@@ -4,7 +4,7 @@ Only the leader does so, and only once there is enough such content. A blob cost
 wasted on content that is overwritten a moment later. So the leader seals:
 
 * kept versions, which never change,
-* the oldest files, by as much as the store has grown, or as they take too much memory,
+* the oldest files, by as much as the store has grown in more than a burst, or as they take too much memory,
 * files that haven't changed for a while.
 
 Sealing gives way to a slow disk, unless clients write faster than it seals. Then it *hurries*: it takes larger steps,
@@ -70,6 +70,8 @@ class SealingJob:
     """Beyond this, even content that keeps changing is sealed."""
     _is_disk_behind: Callable[[], bool] = lambda: False
     _damaged: Collection[BlobId] = ()
+    _burst_bytes: int = 0
+    """Growth up to this amount is sealed only once it rests, so that sealing doesn't slow down its writer."""
     _least_bytes: int = attrs.field(default=0, init=False)
     """The least loose content since this server may seal. It can be plenty after an upgrade, but fits into memory."""
     _twins: OrderedDict[tuple[int, int], _Version] = attrs.field(factory=OrderedDict, init=False)
@@ -106,17 +108,19 @@ class SealingJob:
     # Sealing
 
     async def _seal_growth(self) -> None:
-        store, grown_bytes = self._store, 0
+        store, grown_bytes, follows_growth = self._store, 0, False
         seen_bytes, seen_version = store.table.small_bytes, 0
         while True:
             grown_bytes += store.table.small_bytes - seen_bytes
             grown_bytes, seen_bytes = min(max(grown_bytes, 0), store.sealable_bytes), store.table.small_bytes
             if store.sealable_bytes < self._least_bytes or not self._may_seal:
                 self._least_bytes = store.sealable_bytes
+            follows_growth = follows_growth or grown_bytes > self._burst_bytes
             due: list[_Version] = []
             if self._is_due:
                 due += islice(store.kept.sealable.sizes, self._pace * _VERSIONS_AT_ONCE)
-                wanted_bytes = max(grown_bytes, store.table.sealable.size_bytes - self._loose_bytes_max)
+                excess_bytes = store.table.sealable.size_bytes - self._loose_bytes_max
+                wanted_bytes = max(grown_bytes if follows_growth else 0, excess_bytes)
                 for name, size in islice(store.table.sealable.sizes.items(), self._pace * _VERSIONS_AT_ONCE):
                     if 2 * wanted_bytes >= size:
                         due.append((name, ANY_VERSION))
@@ -126,6 +130,7 @@ class SealingJob:
             else:
                 is_busy, seen_version = self._is_active and store.version != seen_version, store.version
                 await self._sleep(LOOK_US if is_busy else IDLE_LOOK_US)
+                follows_growth = follows_growth and store.table.small_bytes > seen_bytes
 
     async def _seal_unchanged(self) -> None:
         store = self._store
@@ -231,7 +236,8 @@ def sealing_job_for(store: Store, node: Node, blobs: BlobStore, runtime: Runtime
         return node.raft.is_leader and not node.refuses_changes
 
     # Each snapshot rewrites what is loose, which should be little beside the log that the snapshot replaces.
-    limits = min(node.options.snapshot_log_bytes // 4, memory_bytes // 16), memory_bytes // 8
+    log_bytes = node.options.snapshot_log_bytes
+    limits = min(log_bytes // 4, memory_bytes // 16), memory_bytes // 8
     execute = partial(execute_batch, node, runtime)
     return SealingJob(
         store,
@@ -242,4 +248,5 @@ def sealing_job_for(store: Store, node: Node, blobs: BlobStore, runtime: Runtime
         *limits,
         lambda: blobs.writer.is_behind,
         blobs.states.damaged,
+        burst_bytes=min(2 * log_bytes, memory_bytes // 16),
     )

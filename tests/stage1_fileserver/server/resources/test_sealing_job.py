@@ -25,7 +25,12 @@ def disk() -> SimpleNamespace:
 
 
 @pytest.fixture
-async def store(nursery: trio.Nursery, disk: SimpleNamespace) -> Store:
+def burst() -> int:
+    return 0
+
+
+@pytest.fixture
+async def store(nursery: trio.Nursery, disk: SimpleNamespace, burst: int) -> Store:
     """A store in the previous cluster version, whose job tolerates 5 pictures, and 20 that keep changing."""
     store = new_store(cluster_version=3)
 
@@ -40,7 +45,8 @@ async def store(nursery: trio.Nursery, disk: SimpleNamespace) -> Store:
     async def sleep(duration_us: int) -> None:
         await trio.sleep(duration_us / 1e6)
 
-    job = SealingJob(store, execute, load, sleep, lambda: True, 5 * SIZE, 20 * SIZE, lambda: disk.is_behind)
+    limits = 5 * SIZE, 20 * SIZE
+    job = SealingJob(store, execute, load, sleep, lambda: True, *limits, lambda: disk.is_behind, burst_bytes=burst)
     for task in job.tasks():
         nursery.start_soon(task)
     await trio.sleep(0.01)
@@ -75,6 +81,27 @@ async def test_files_that_keep_changing_are_sealed_once_they_rest(store: Store, 
     assert [await write_pictures(store, 15) for _ in range(25)] == [15] + [0] * 24
     await trio.sleep(21)
     assert store.sealable_bytes == 0
+
+
+@pytest.mark.parametrize("burst", [15 * SIZE])
+async def test_a_burst_is_sealed_once_it_rests(store: Store, autojump_clock: object) -> None:
+    store.upgrade(4)
+    assert await write_pictures(store, 14) == 0
+    await trio.sleep(21)
+    assert store.sealable_bytes == 0
+
+
+@pytest.mark.parametrize("burst", [15 * SIZE])
+async def test_a_longer_stream_is_sealed_as_it_arrives(store: Store, autojump_clock: object) -> None:
+    store.upgrade(4)
+    loose = []
+    for number in range(100):
+        run(store, write(b"stream/%d" % number, picture(number)))
+        await trio.sleep(0.05)
+        loose.append(store.sealable_bytes)
+    assert max(loose[30:]) <= 8 * SIZE
+    await trio.sleep(1)
+    assert await write_pictures(store, 9) == 0
 
 
 async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: Store, autojump_clock: object) -> None:
