@@ -14,7 +14,7 @@ UNREAD_LISTS_BYTES: Final = 256 << 20
 """A list may be thousands of times as long as the request for it."""
 FILES_RESERVED: Final = 320
 """Open files that clients can't use up, since a server that can't open its log stops: 64 for the server itself and for
-other servers, 64 for HTTP, and the rest for connections to the peer port from unknown hosts."""
+other servers, 64 each for HTTP and S3, and the rest for connections to the peer port from unknown hosts."""
 
 
 def max_connections_default() -> int:

@@ -3,7 +3,7 @@
 The request's head must arrive and be answered within 10 s. Its body is ignored. Input is discarded for a moment after
 the response, since closing the connection earlier could destroy the response.
 
-There are at most 64 connections. A new one beyond that waits until another ends, or replaces the oldest once that is
+A port has at most 64 connections. A new one beyond that waits until another ends, or replaces the oldest once that is
 half a second old. So idle connections can't keep monitoring out.
 """
 
@@ -37,15 +37,24 @@ _RECEIVE_BYTES = 16 * 1024
 _log: Final = logging.getLogger(__name__)
 
 
+def new_slots() -> ConnectionSlots:
+    """Return the slots for the connections of one port."""
+    return ConnectionSlots(CONNECTIONS_MAX, STAY_SECONDS)
+
+
 async def serve_http(
     listeners: Iterable[socket.socket],
     answer: Answer,
     connections: trio.Nursery,
     tls: TlsPort | None = None,
     limits: ConnectionLimits | None = None,
+    slots: ConnectionSlots | None = None,
 ) -> None:
-    """Accept connections until cancelled, and serve them in the given nursery. The listening sockets stay open."""
-    slots = ConnectionSlots(CONNECTIONS_MAX, STAY_SECONDS)
+    """Accept connections until cancelled, and serve them in the given nursery. The listening sockets stay open.
+
+    Connections outlast the call, so all calls for one port have to share their ``slots``.
+    """
+    slots = slots or new_slots()
     limits = limits or ConnectionLimits()
     too_many = response_for(limits.too_many())
 

@@ -52,7 +52,7 @@ from fileserver.host.server_log import LOG_NAME
 from fileserver.host.shared_number import SharedNumber
 from fileserver.host.tls import Encryption
 from fileserver.server.blobs.directory import DIRECTORY_NAME
-from fileserver.server.http.fallback import serve_http
+from fileserver.server.http.fallback import new_slots, serve_http
 from raftnode.containment import contained
 from raftnode.eventloop.threads import run_in_thread
 
@@ -104,6 +104,7 @@ class GatewayProcess:
         self._add_traffic: Final = add_traffic
         self._origins: Final = Origins(config)
         self._limits: Final = ConnectionLimits.of(config)
+        self._slots: Final = {port: new_slots() for port in listeners}
         self._running = trio.CancelScope()
         self._process: subprocess.Popen[bytes] | None = None
         self._is_stopping = False
@@ -265,8 +266,10 @@ class GatewayProcess:
         async with trio.open_nursery() as nursery:
             for port, answer in (("http", self._answer_alone), ("s3", _s3_unavailable)):
                 if listeners := [each for each, its_port in self._listeners.items() if its_port == port]:
-                    tls = self._encryption.ports.get(port)
-                    nursery.start_soon(serve_http, listeners, partial(answer, why), connections, tls, self._limits)
+                    tls, slots = self._encryption.ports.get(port), self._slots[port]
+                    nursery.start_soon(
+                        serve_http, listeners, partial(answer, why), connections, tls, self._limits, slots
+                    )
             yield
             nursery.cancel_scope.cancel()
 

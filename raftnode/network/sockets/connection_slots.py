@@ -25,9 +25,10 @@ class ConnectionSlots:
     _released: trio.Event = attrs.field(factory=trio.Event, init=False)
 
     async def wait_for_slot(self) -> None:
-        """Wait until a slot is free, or the oldest connection can be replaced. Call this before accepting."""
-        while len(self._occupied) >= self.count_max:
-            replaceable_at = next(iter(self._occupied.values())) + self.guaranteed_seconds
+        """Wait until a slot is free, or enough connections can be replaced. Call this before accepting."""
+        while (surplus := len(self._occupied) - self.count_max) >= 0:
+            # The surplus has to go too. Otherwise it would grow for as long as connections keep coming.
+            replaceable_at = [*self._occupied.values()][surplus] + self.guaranteed_seconds
             if trio.current_time() >= replaceable_at:
                 return
             self._released = trio.Event()
@@ -38,12 +39,13 @@ class ConnectionSlots:
     def occupy(self) -> Iterator[trio.CancelScope]:
         """Occupy a slot while serving a connection. The scope is cancelled when another connection replaces it."""
         now = trio.current_time()
-        if len(self._occupied) >= self.count_max:
+        while len(self._occupied) >= self.count_max:
             oldest, began_at = next(iter(self._occupied.items()))
             # Several connections may be accepted before the first occupies a slot. Then there are a few too many.
-            if now >= began_at + self.guaranteed_seconds:
-                del self._occupied[oldest]
-                oldest.cancel()
+            if now < began_at + self.guaranteed_seconds:
+                break
+            del self._occupied[oldest]
+            oldest.cancel()
         with trio.CancelScope() as scope:
             self._occupied[scope] = now
             try:

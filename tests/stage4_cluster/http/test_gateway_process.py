@@ -7,7 +7,7 @@ import resource
 import shutil
 import signal
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from http.client import HTTPSConnection
 from pathlib import Path
 
@@ -16,6 +16,7 @@ import trio
 
 from fileserver.client import TlsFiles
 from fileserver.local_cluster.restarted_server import is_running
+from fileserver.server.http.fallback import CONNECTIONS_MAX
 from raftnode.network.tls.certificates import client_context
 from tests.support.clusters import ROOT, Cluster, MakeCluster, eventually
 from tests.support.gateway import Answer, Web
@@ -76,6 +77,29 @@ async def test_a_server_works_without_the_libraries_for_http(
     assert int(refusal.headers["retry-after"]) > 0
     assert why in refusal.json["detail"]
     assert web("GET", "/files", Host="evil.example").status == 403
+
+
+async def test_silent_connections_do_not_add_up_when_it_fails_again(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    """They would take the open files that the server needs for its log and snapshots."""
+    (tmp_path / "uvloop.py").write_text("raise ImportError('broken')")
+    cluster = make_cluster(1)
+    cluster.prefix = ("env", f"PYTHONPATH={tmp_path}:{ROOT}")
+    await cluster.start()
+    web = web_of(cluster)
+    with ExitStack() as stack:
+        oldest = stack.enter_context(web.connect())
+        assert web("GET", "/livez").status == 200
+        starts = cluster.log(1).count("started the web process")
+
+        async def has_started_again() -> bool:
+            return cluster.log(1).count("started the web process") > starts
+
+        await eventually("the gateway is started again", has_started_again)
+        for _ in range(CONNECTIONS_MAX + 2):
+            stack.enter_context(web.connect())
+        assert web("GET", "/livez").status == 200
+        oldest.setblocking(False)
+        assert oldest.recv(1) == b"", "it has made room"
 
 
 @pytest.mark.parametrize(
