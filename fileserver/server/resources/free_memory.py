@@ -75,9 +75,8 @@ class FreeMemory:
         limits = [machine, *self._of_process()]
         for version, group in self._control_groups():
             stated = [_number_in(group / name) for name in _LIMIT_FILES[version]]
-            if (
-                version == 1
-            ):  # A container can't see the groups around its own, but this has the lowest of their limits.
+            if version == 1:
+                # A container can't see the groups around its own, but this has the lowest of their limits.
                 stated.append(_statistics(group).get("hierarchical_memory_limit"))
             if binding := [each for each in stated if each is not None and each < machine.total_bytes]:
                 limits.append(_left(min(binding), _used_bytes(group, version)))
