@@ -7,6 +7,7 @@ import fcntl
 import logging
 import math
 import socket
+import struct
 import sys
 import termios
 from contextlib import suppress
@@ -466,10 +467,14 @@ class Connection(asyncio.Protocol):
     async def _stream(self, content: Pieces, size: int | None, is_chunked: bool) -> None:
         """Send a body. If it fails or has another size than announced, cut the connection, so that the client knows."""
         self._state, sent_bytes, turn_ends_at = _State.STREAMING, 0, _TURN_BYTES
+        if ends_by_closing := size is None and not is_chunked:
+            self._reset_on_close(is_on=True)
         try:
             while not self._transport.is_closing():
                 self._deadline = monotonic() + REQUEST_SECONDS if self._has_eof else math.inf
                 if (piece := await anext(content, None)) is None:
+                    if ends_by_closing:
+                        self._reset_on_close(is_on=False)
                     if size in (None, sent_bytes):
                         return self._write(b"0\r\n\r\n" * is_chunked)
                     break
@@ -487,6 +492,12 @@ class Connection(asyncio.Protocol):
             _log.warning("an HTTP response was cut short", extra={"why": str(error)})
         self._is_last = True
         return self._transport.abort()
+
+    def _reset_on_close(self, *, is_on: bool) -> None:
+        """Choose how the connection ends, even if the process dies. In HTTP/1.0, an orderly end completes the body."""
+        if not self._is_lost and (client := self._transport.get_extra_info("socket")) is not None:
+            with suppress(OSError, ValueError):  # The socket has just been closed.
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_on, 0))
 
     def _write(self, data: bytes | bytearray) -> None:
         if self._transport.is_closing():

@@ -61,6 +61,8 @@ class Port:
             return Response(200, {"a": "b\r\nc: d"})
         if path in {"/large", "/failing", "/short"}:
             return Response(200, {"Content-Length": str(LARGE)}, self.produce(path))
+        if path.startswith("/unsized"):
+            return Response(200, {}, self.produce(path.removeprefix("/unsized")))
         if path == "/wait":
             self.has_begun.set()
             await asyncio.to_thread(self.may_go_on.wait, PATIENCE)
@@ -356,6 +358,13 @@ def test_a_download_waits_for_the_client_and_ends_when_it_leaves(port: Port) -> 
 @pytest.mark.parametrize("path", ["/failing", "/short", "/broken-header"])
 def test_a_response_that_goes_wrong_cuts_the_connection(port: Port, path: str) -> None:
     with port.connect(head(f"GET {path}")) as client, pytest.raises((IncompleteRead, ConnectionError)):
+        body_on(client)
+
+
+def test_only_a_complete_response_without_a_length_ends_orderly_in_http_1_0(port: Port) -> None:
+    with port.connect(b"GET /unsized HTTP/1.0\r\n\r\n") as client:
+        assert body_on(client) == PIECE
+    with port.connect(b"GET /unsized/failing HTTP/1.0\r\n\r\n") as client, pytest.raises(ConnectionResetError):
         body_on(client)
 
 
