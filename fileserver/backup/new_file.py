@@ -10,7 +10,12 @@ import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
+
+_UNSUPPORTED: Final = frozenset(
+    (errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM)
+)
+"""How file systems say that they can't flush directories. EROFS isn't among these: it is how ext4 reports a failure."""
 
 
 @contextmanager
@@ -67,7 +72,7 @@ def flush_directory(path: Path | str, dir_fd: int | None = None) -> None:
     try:
         os.fsync(descriptor)
     except OSError as error:
-        if error.errno in (errno.EIO, errno.ENOSPC, errno.EDQUOT):
+        if error.errno not in _UNSUPPORTED:
             raise
     finally:
         os.close(descriptor)

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import errno
+import os
+import stat
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -71,3 +75,17 @@ def test_a_missing_directory_is_named(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError) as caught, new_file(path, replace=False):
         pass
     assert caught.value.filename == str(path)
+
+
+@pytest.mark.parametrize("number", [errno.EIO, errno.EROFS, errno.ESTALE, errno.EINVAL], ids=errno.errorcode.get)
+def test_a_failed_flush_of_the_directory_is_an_error_unless_it_is_unsupported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    def flush(descriptor: int) -> None:
+        if stat.S_ISDIR(os.fstat(descriptor).st_mode):
+            raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(os, "fsync", flush)
+    outcome = nullcontext() if number == errno.EINVAL else pytest.raises(OSError, match=os.strerror(number))
+    with outcome, new_file(tmp_path / "file", replace=False):
+        pass
