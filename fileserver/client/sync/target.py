@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import threading
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from io import FileIO
@@ -71,6 +72,9 @@ class Target:
         self._group_bytes = 0
         self._written_files = 0
         self._top_device = 0
+        self._flush_lock: Final = threading.Lock()
+        self._flush_errno: int | None = None
+        """Why a flush of the whole file system has failed since `open`."""
 
     def open(self, permissions: int | None) -> bool:
         """Open the directory, and return whether it had to be created. It then has at most these permissions."""
@@ -83,6 +87,7 @@ class Target:
             with suppress(PermissionError), _closing(os.open(parent, os.O_RDONLY)) as descriptor:
                 _flush(descriptor)
         self._directory.open()
+        self._flush_errno = None
         with self._directory.opened(b"") as top:
             self._top_device, self._written_files = os.fstat(top).st_dev, 0
         return bool(missing)
@@ -360,11 +365,21 @@ class Target:
         return device == self._top_device and self._directory.file_systems.can_flush_whole(device)
 
     def _flush_top(self) -> None:
-        try:
-            with self._open_entry(b"") as top:
+        """Flush the whole file system, and fail if it has lost any write since `open`.
+
+        Linux reports a lost write once to each descriptor that was open before, so a new one could miss it. The write
+        may belong to a later group, so all later flushes fail too.
+        """
+        with self._flush_lock, self._directory.opened(b"") as top:
+            try:
                 flush_whole(top)
-        except PermissionError:
-            os.sync()
+            except OSError as error:
+                if error.errno in (errno.EBADF, errno.EACCES, errno.EPERM):  # The directory or the call is off limits.
+                    os.sync()
+                else:
+                    self._flush_errno = error.errno
+            if self._flush_errno is not None:
+                raise OSError(self._flush_errno, os.strerror(self._flush_errno))
 
     @contextmanager
     def _open_entry(self, path: bytes) -> Iterator[int]:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 import re
 import shutil
 import struct
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from fileserver.client import Client
+from fileserver.client.sync.file_systems import FileSystems
 from tests.stage1_fileserver.cli.syncing import (  # noqa: F401 - fixtures
     changes,
     client,
@@ -78,6 +82,38 @@ def test_a_failed_flush_keeps_the_old_content(fs: Run, running: Server, client: 
     options = ["-e", "trace=fsync,syncfs", "-e", "inject=fsync,syncfs:error=EIO"]
     done = traced(running, options, "get", "t/", "out", "--exec", "touch ran")
     assert (done.returncode, contents(Path("out")), Path("ran").exists()) == (2, old, False)
+
+
+def test_a_lost_write_is_noticed_although_another_program_has_heard_of_it(
+    fs: Run, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Linux tells each descriptor that was open at the time, and only once. Here, O_APPEND marks these descriptors."""
+    old = {str(number): b"old" for number in range(40)}
+    make_files(Path("out"), old)
+    write(client, {f"t/{path}": b"newer" for path in old})
+    pwrite, is_lost = os.pwrite, False
+
+    def lose_first_write(descriptor: int, data: bytes, offset: int) -> int:
+        nonlocal is_lost
+        for each in [] if is_lost else [*Path("/proc/self/fd").iterdir()]:
+            with suppress(FileNotFoundError):
+                if each.samefile("out"):
+                    fcntl.fcntl(int(each.name), fcntl.F_SETFL, os.O_APPEND)
+                    is_lost = True
+        return pwrite(descriptor, data, offset)
+
+    def flush(descriptor: int) -> None:
+        if fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_APPEND:
+            fcntl.fcntl(descriptor, fcntl.F_SETFL, 0)
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "pwrite", lose_first_write)
+    monkeypatch.setattr(FileSystems, "can_flush_whole", lambda *_: True)
+    monkeypatch.setattr("fileserver.client.sync.target.flush_whole", flush)
+    monkeypatch.setattr("fileserver.client.sync.target._FEW_FILES", 0)
+    monkeypatch.setattr("fileserver.client.sync.target._GROUP_FILES", 10)
+    assert fs("get", "t/", "out").returncode != 0
+    assert contents(Path("out")) == old
 
 
 @needs_strace
