@@ -10,9 +10,10 @@ from collections.abc import Callable
 from typing import Final
 
 from fileserver.backup.standby.comparing import Pair
-from fileserver.client import Client, DeniedError
+from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.session import rule_set_in, run
 from fileserver.model.commands import Proposal, SetRule
+from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import ListRules
@@ -49,6 +50,11 @@ class RuleCopier:
                     run(self._pair.target.session.call(Proposal((longer,))))
             except DeniedError:
                 self._warn(f"the rule for {shown!r} isn't copied: make QUINTET_TO_USER an admin of that prefix")
+            except BadRequestError as error:
+                # Ended rules stay in the target, so the admin of one folder could otherwise hold up all files.
+                if error.reason not in (Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL):
+                    raise
+                self._warn(f"the rule for {shown!r} isn't copied: {error}")
         self._copied = ours
         self.prefixes = tuple(prefix for prefix, rule in ours.items() if rule.state == RuleState.KEEPING)
 

@@ -195,7 +195,8 @@ class Sender:
         group: list[_Step] = []
         commands = size_bytes = attributes = 0
         for step in steps:
-            own_attributes = len(step.original.attributes) + 1 if step.original else 0
+            # After patches, the attributes that only the old copy had are named too, in order to remove them.
+            own_attributes = sum(len(it.attributes) for it in step.commands if isinstance(it, Write | SetAttributes))
             if group and (
                 commands + len(step.commands) > TRANSACTION_COMMANDS_MAX
                 or size_bytes + step.size_bytes > self.max_file_bytes

@@ -4,15 +4,17 @@ import math
 import os
 import random
 from contextlib import ExitStack, closing, suppress
-from itertools import count
+from itertools import count, product
+from string import ascii_letters, digits
 
 import pytest
 
 from fileserver.backup.batches import status_of
 from fileserver.backup.standby.following import Standby, WrongSource
-from fileserver.client import Client, NoSuchFileError
+from fileserver.client import BadRequestError, Client, NoSuchFileError
 from fileserver.client.session import run
-from fileserver.model.commands import ANY_VERSION, Proposal, SetTags, Write
+from fileserver.model.commands import ANY_VERSION, Proposal, SetRule, SetTags, Write
+from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import flags_of, with_flags
 from fileserver.model.queries import Dump
 from tests.support.programs import invoke, one_line
@@ -178,6 +180,35 @@ def test_a_new_rule_for_a_subfolder_does_not_shorten_the_one_that_covers_it(sour
     rules = {rule.prefix.decode().removeprefix(top): rule.days for rule in target.rules(top)}
     assert rules == {"": 30, "drafts/": 2, "prices/": 30}
     assert ["keeps more than ours" in each for each in warnings] == [True]
+
+
+@pytest.mark.parametrize("reason", [Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL])
+def test_a_rule_without_room_in_the_standby_does_not_hold_up_the_files(source, target, top, monkeypatch, reason):
+    source.keep(top), source.write(top + "a", "1")
+    call, refusal, warnings = target.session.call, BadRequestError("no room"), []
+    refusal.error = Invalid(reason, (1,))
+
+    def refuse_rules(request):  # Making 10,000 real rules would take too long.
+        if isinstance(request, Proposal) and isinstance(request.commands[0], SetRule):
+            raise refusal
+        return call(request)
+
+    with monkeypatch.context() as patch, following(source, target, top, warn=warnings.append) as standby:
+        patch.setattr(target.session, "call", refuse_rules)
+        step_until(standby, lambda: standby.position.problem or standby.position.copied)
+    assert files_of(target, top) == files_of(source, top)
+    assert warnings == [f"the rule for {top!r} isn't copied: no room"]
+
+
+def test_attributes_that_patches_remove_count_for_the_limit_of_a_transaction(source, target, top):
+    names = [f"{top}{n}" for n in range(7)]
+    attributes = dict.fromkeys(map("".join, product(ascii_letters + digits, repeat=2)), "")
+    for name in names:
+        target.write(name, LARGE[:70_000], attributes=attributes), source.write(name, LARGE[:70_000])
+    with following(source, target, top) as standby:
+        step_until(standby, lambda: standby.position.problem or standby.position.copied == len(names))
+    assert standby.position.problem is None
+    assert files_of(target, top) == files_of(source, top)
 
 
 def test_a_refused_file_is_named_and_holds_up_the_others_until_it_is_gone(source, target, top):
