@@ -60,7 +60,8 @@ def change_user(command: SetUser | RemoveUser, changes: Changes) -> None:
         if state.cluster_version < VERSION_4 and has_new_settings(text):
             raise Refused(Invalid(Reason.BAD_USER))
         _require_room_for_users(state, changes)
-        state.users.set(changes.rights, command.name, text, exists=command.exists)
+        may_limit_anyone = not changes.has_limited_settings
+        state.users.set(changes.rights, command.name, text, exists=command.exists, may_limit_anyone=may_limit_anyone)
     else:
         state.users.remove(changes.rights, command.name)
     state.on_rules_changed()  # The permissions decide which rules a user sees.

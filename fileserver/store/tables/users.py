@@ -109,7 +109,7 @@ class UserTable:
 
     # Changes. They raise Refused.
 
-    def set(self, rights: Rights, name: Name, text: bytes, *, exists: bool) -> None:
+    def set(self, rights: Rights, name: Name, text: bytes, *, exists: bool, may_limit_anyone: bool) -> None:
         """Add a user with these settings, or change one that exists."""
         old = self.by_name.get(name)
         try:
@@ -127,6 +127,8 @@ class UserTable:
             raise Refused(DENIED)
         credential = old.credential if settings.token is None else self.last_credential + 1
         limit = old.requests_per_second if settings.requests_per_second is None else settings.requests_per_second
+        if name == ANYONE and limit != old.requests_per_second and not may_limit_anyone:
+            raise Refused(DENIED)  # That limit also applies to the public files of other folders.
         token = old.token if settings.token is None else settings.token
         kept = tuple(each for each in old.old_secrets if each.is_key or settings.token is None)
         user = User(name, credential, token, permissions, limit, old.key_credential, old.key, kept)

@@ -1,4 +1,4 @@
-"""The admin of a folder can't make the settings so large that backups can't be restored."""
+"""The admin of a folder can't make the settings so large that backups can't be restored, or limit everybody."""
 
 from __future__ import annotations
 
@@ -88,3 +88,18 @@ def test_users_and_keys_can_still_be_removed() -> None:
 def test_older_logs_have_no_limit() -> None:
     store = new_store(3)
     assert [run(store, b"anna", long_lifecycle(number)) for number in range(12)] == [0] * 12
+
+
+@pytest.mark.parametrize(("cluster_version", "result"), [(3, 0), (4, DENIED)])
+def test_the_admin_of_a_folder_can_not_limit_everybodys_requests(cluster_version: int, result: Result) -> None:
+    store = new_store(cluster_version)
+    assert run(store, b"anna", SetUser(ANYONE, b"read a\nrequests 1", exists=False)) == result
+
+
+def test_the_limit_of_anyone_outlasts_changes_by_the_admin_of_a_folder() -> None:
+    store = new_store()
+    assert run(store, b"root", SetUser(ANYONE, b"read a\nrequests 50", exists=False)) == 0
+    assert run(store, b"anna", SetUser(ANYONE, b"requests 0", exists=True)) == DENIED
+    assert run(store, b"anna", SetUser(ANYONE, b"write a", exists=True)) == 0
+    assert run(store, b"anna", SetUser(ANYONE, b"read a\nrequests 50", exists=True)) == 0
+    assert run(store, b"anna", SetUser(b"bob", b"read a\nrequests 1", exists=False)) == 0
