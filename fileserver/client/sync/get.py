@@ -160,8 +160,10 @@ class _Attempt:
 
     async def run(self, listed: dict[bytes, RemoteFile], partial: set[bytes], unknown: Unknown) -> None:
         transfer = self._transfer
-        # A folder exists even if all of its files are excluded.
-        listed = dict.fromkeys(parents_of(filter(transfer.is_excluded, listed)) - {b""}, _BARE_FOLDER) | listed
+        locks = {path for path, file in listed.items() if self._is_lock(path, file)}
+        # A folder exists even if all of its files are left out.
+        folders = parents_of([*locks, *filter(transfer.is_excluded, listed)]) - {b""}
+        listed = dict.fromkeys(folders, _BARE_FOLDER) | {path: it for path, it in listed.items() if path not in locks}
         self._remote = self._possible({path: file for path, file in listed.items() if not transfer.is_excluded(path)})
         parents = parents_of(self._remote)
         directories = parents | {*filter(is_directory, self._remote)}
@@ -197,6 +199,11 @@ class _Attempt:
             self._finish_directory(path, permissions[path], is_empty=path not in parents)
         if not self._rules.is_dry_run:
             await self._target.flush()
+
+    def _is_lock(self, path: bytes, file: RemoteFile) -> bool:
+        """Return whether a file is a lock that the user hasn't named. Uploaded again, it would never expire."""
+        is_past = self._transfer.client.shown_instant is not None  # Kept versions have no expiry.
+        return file.has_lock_mark and (file.expires or is_past) and path not in self._transfer.roots
 
     def _possible(self, listed: dict[bytes, RemoteFile]) -> dict[bytes, RemoteFile]:
         """Return the files that a file system can hold, and report the others. Open the target for this."""

@@ -107,7 +107,14 @@ class Put:
             return "the name isn't valid UTF-8; rename it"
         if len(remote_path) > PATH_BYTES_MAX:
             return f"the path would have {len(remote_path):,} bytes; {PATH_BYTES_MAX:,} are allowed"
+        if self._is_lock(path):
+            return "the cluster has a lock of this name; remove or exclude the local file"
         return None
+
+    def _is_lock(self, path: bytes) -> bool:
+        """Return whether the cluster has a live lock at a path, other than one that the user has named."""
+        remote = self._remote.get(path)
+        return remote is not None and remote.has_lock_mark and remote.expires and path not in self._transfer.roots
 
     def _extra(self, refused: dict[bytes, str]) -> list[bytes]:
         """Return the remote files that don't exist locally. What is unreadable or excluded may exist."""
@@ -118,6 +125,7 @@ class Put:
             for path in missing
             if not unknown.isdisjoint((path, *ancestors_of(path)))
             or self._transfer.is_excluded(path)
+            or self._is_lock(path)
             or self._is_link_missing_on_foreign_disk(path)
         }
         kept |= parents_of(kept)

@@ -21,6 +21,7 @@ from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.answers import Details
 from fileserver.model.commands import Check, Proposal
 from fileserver.model.files import MTIME_ATTRIBUTE, Attributes, File, Name
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.metadata import (
     MODE_ATTRIBUTE,
     SPECIAL_KINDS,
@@ -57,6 +58,8 @@ class RemoteFile(NamedTuple):
     """One of the `SPECIAL_KINDS`."""
     strongest_checksum: Checksum | None = None
     expires: bool = False
+    has_lock_mark: bool = False
+    """Whether it is a lock or a place in its queue, or else a copy of one, which never expires."""
 
 
 class Remote(Operations):
@@ -193,4 +196,5 @@ def _described(name: Name, file: File) -> RemoteFile:
         None if file.size else SPECIAL_KINDS.get(stat.S_IFMT(exact_mode_in(attributes))),
         checksum_in(attributes, prefers_hash=True),
         bool(file.deadline_us),
+        LOCK_MARK in file.attributes,
     )

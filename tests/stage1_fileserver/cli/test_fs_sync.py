@@ -710,3 +710,26 @@ def test_a_log_on_a_full_disk_stops_neither_the_transfer_nor_the_command(client:
         done = subprocess.run(command, stdout=log, stderr=subprocess.PIPE, timeout=60, check=False)
     assert (done.returncode, done.stderr) == (6, b"the output is incomplete: No space left on device\n")
     assert Path("seen").read_text() == "x"
+
+
+def test_put_neither_deletes_nor_replaces_a_lock(fs: Run, client: Client) -> None:
+    make_files(Path("in"), {"f": b"x"})
+    client.write("t/extra", b"x", expires_in_seconds=600)
+    with client.election("t/leader", "me") as term:
+        assert sorted(changes(fs("put", "in", "t/", "--delete", "--json"))) == ["delete t/extra", "put t/f"]
+        make_files(Path("in"), {"leader": b"somebody"})
+        done = fs("put", "in", "t/")
+        assert (done.returncode, b"has a lock of this name" in done.stderr) == (5, True)
+        assert client.stat("t/leader").version == term.version
+
+
+def test_get_leaves_out_a_lock_unless_it_is_named(fs: Run, client: Client) -> None:
+    client.keep("t/")
+    with client.election("t/leader", "me"):
+        assert fs("get", "t/", "out").returncode == 0
+        version = client.write("t/f", b"x", expires_in_seconds=600)
+        assert fs("get", "t/", "out").returncode == 0
+        assert fs("get", "t/leader", "leader").returncode == 0
+    assert fs("get", "t/", "past", "--at", str(version)).returncode == 0
+    assert contents(Path("out")) == contents(Path("past")) == {"f": b"x"}
+    assert Path("leader").read_bytes() == b"me"
