@@ -32,6 +32,7 @@ from fileserver.model.commands import Cas, Check, Delete, Proposal, Rename, Touc
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, flags_of, with_flags
+from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, ListFiles, Query, ReadRange
@@ -131,6 +132,8 @@ class Writer:
                 self._report.unchanged()
             elif step.present and not self._overwrites:
                 self._report.skipped(path_of(step.entry.name))
+            elif step.present and is_live_lock(step.present):
+                self._fail(step.entry.name, "it is a lock now: wait until that is released, or use --into")
             else:
                 needed.append(step)
         return needed

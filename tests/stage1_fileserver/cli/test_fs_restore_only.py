@@ -319,3 +319,15 @@ def test_a_lock_of_the_backup_does_not_displace_the_present_holder(fs: Run, clie
         done = fs("restore", tmp_path / "file", "--only", "jobs/", "--overwrite")
         assert (done.returncode, done.stdout) == (0, b"0 restored, 1 unchanged\n")
         assert client.stat("jobs/leader").version == term.version
+
+
+def test_a_file_of_the_backup_does_not_replace_a_lock(fs: Run, client: Client, tmp_path: Path) -> None:
+    client.write("jobs/leader", "by hand")
+    client.write("jobs/list", "x")
+    assert fs("backup", tmp_path / "file").returncode == 0
+    client.delete_all("jobs/")
+    with client.election("jobs/leader", "present") as term:
+        done = fs("restore", tmp_path / "file", "--only", "jobs/", "--overwrite")
+        assert (done.returncode, b"it is a lock now" in done.stderr) == (5, True)
+        assert client.stat("jobs/leader").version == term.version
+    assert client.read("jobs/list").content == b"x"
