@@ -177,8 +177,15 @@ def handled_signals(handler: Callable[[int, FrameType | None], None], *numbers: 
             signal.signal(number, old)
 
 
-def _interrupt(_number: int, _frame: FrameType | None) -> NoReturn:
-    raise KeyboardInterrupt
+def _interrupt(number: int, _frame: FrameType | None) -> NoReturn:
+    raise KeyboardInterrupt(number)
+
+
+def end_by_signal(number: int) -> NoReturn:
+    """End the program at once, as a signal does that isn't handled."""
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)
+    os._exit(128 + number)  # The first process of a container ignores the signal.
 
 
 def check_writable(*files: Path | None) -> None:

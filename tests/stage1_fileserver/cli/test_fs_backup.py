@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -101,8 +102,26 @@ def test_an_interrupted_backup_leaves_nothing_behind(fs: Run, tmp_path: Path, nu
             awaited(lambda: [*tmp_path.iterdir()], process)
             process.send_signal(number)
             assert process.communicate(timeout=60) == (b"", b"")
-            assert process.returncode == -signal.SIGINT
+            assert process.returncode == -number
     assert [*tmp_path.iterdir()] == []
+
+
+@pytest.mark.parametrize("arguments", [("restore", "b", "--only", "t/"), ("get", "t/", "out")])
+def test_a_signal_is_no_success_for_the_first_process_of_a_container(
+    tmp_path: Path, arguments: tuple[str, ...]
+) -> None:
+    """Such a process ignores the signals that it doesn't handle, even its own."""
+    isolated = ["unshare", "--map-root-user", "--pid", "--kill-child"]
+    if not shutil.which("unshare") or subprocess.run([*isolated, "true"], check=False).returncode:
+        pytest.skip("no namespace can be made here")
+    (tmp_path / "b").touch()
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(60)
+        servers = f"127.0.0.1:{silent.getsockname()[1]}"
+        command = [*isolated, sys.executable, "-m", "fileserver.cli", "fs", "--servers", servers, *arguments]
+        with Process(command, cwd=tmp_path) as process, silent.accept()[0]:
+            os.kill(int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_bytes()), signal.SIGTERM)
+            assert process.wait(60) == 128 + signal.SIGTERM
 
 
 @pytest.mark.parametrize("target", ["s3://bucket/x", "nas:/backups", "me@nas:backups", "sftp:nas:/backups"])

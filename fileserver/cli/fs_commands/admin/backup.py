@@ -23,7 +23,15 @@ from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import EVERYTHING, note_backup, save
 from fileserver.backup.series import locked_series
 from fileserver.backup.sources import DamagedContent
-from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail, warn
+from fileserver.cli.common import (
+    AddressList,
+    PathOption,
+    discard_output,
+    end_by_signal,
+    ended_as_by_interrupt,
+    fail,
+    warn,
+)
 from fileserver.cli.fs_commands.connection import administrator, bulk_client
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.files.targets import refuse_remote_target
@@ -107,9 +115,8 @@ def interruptible() -> Iterator[None]:
     try:
         with ended_as_by_interrupt():
             yield
-    except KeyboardInterrupt:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
-        signal.raise_signal(signal.SIGINT)
+    except KeyboardInterrupt as interrupt:
+        end_by_signal(interrupt.args[0] if interrupt.args else signal.SIGINT)
 
 
 @click.command()

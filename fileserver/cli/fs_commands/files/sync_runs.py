@@ -16,7 +16,7 @@ import anyio
 import attrs
 import click
 
-from fileserver.cli.common import EXIT_UNUSABLE, fail, handled_signals
+from fileserver.cli.common import EXIT_UNUSABLE, end_by_signal, fail, handled_signals
 from fileserver.cli.fs_commands.connection import client_options
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
@@ -245,4 +245,4 @@ class _Run:
             if self._options.command is not None:
                 advice = f"the command of --exec hasn't run; {advice}"
             self.report.interrupted(advice, is_dry_run=self.rules.is_dry_run)
-        signal.raise_signal(number)
+        end_by_signal(number)
