@@ -14,7 +14,7 @@ import trio
 from raftnode.eventloop.clock import WakingClock
 
 TICK_SECONDS: Final = 0.25
-_awaited_ticks: Final = trio.lowlevel.RunVar[dict[int, trio.Event]]("awaited ticks")
+_awaited_ticks: Final = trio.lowlevel.RunVar[dict[int, trio.Event] | None]("awaited ticks")
 
 
 async def sleep_roughly(seconds: float) -> None:
