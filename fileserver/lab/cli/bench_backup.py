@@ -6,10 +6,11 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, PathOption, Program, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, Program, fail
 from fileserver.client import ClientError
 from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.measurements.backup import measure_backups
+from fileserver.lab.cli.bench_options import directory_option
 from fileserver.lab.cli.bench_output import show_tables, tell
 
 
@@ -18,12 +19,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell
 @click.option("--files", type=click.IntRange(min=1), default=20_000, show_default=True, help="Number of files.")
 @click.option("--size", type=click.IntRange(min=1), default=107_374, show_default=True, help="Bytes in each file.")
 @click.option("--no-compare", is_flag=True, help="Only measure the time and memory of two backups.")
-@click.option(
-    "--dir",
-    "directory",
-    type=PathOption(path_type=Path, exists=True, file_okay=False),
-    help="Where to keep the servers' data until the end.  [default: a temporary directory]",
-)
+@directory_option
 def backup(servers: int, files: int, size: int, no_compare: bool, directory: Path | None) -> None:
     """Measure backup --into against get and rsync, with its memory and its effect on small writes."""
     try:

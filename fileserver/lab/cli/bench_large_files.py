@@ -9,12 +9,13 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, PathOption, Program, check_writable, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, check_writable, fail
 from fileserver.client import ClientError
 from fileserver.lab.bench.load.noise import WrongContent
 from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.measurements.large_files import measure_large_files
 from fileserver.lab.bench.volatile_disk import volatile_disk
+from fileserver.lab.cli.bench_options import directory_option
 from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
 
 _LOG_BYTES = 1 << 30
@@ -37,12 +38,7 @@ _LOG_BYTES = 1 << 30
     show_default=True,
     help="content_memory_bytes, in MiB.",
 )
-@click.option(
-    "--dir",
-    "directory",
-    type=PathOption(path_type=Path, exists=True, file_okay=False),
-    help="Where to keep the servers' data until the end.  [default: a temporary directory]",
-)
+@directory_option
 @click.option("--power-cut", is_flag=True, help="Use a loop device, and cut its power in the crash. This needs root.")
 @click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
 def large_files(

@@ -6,11 +6,12 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, PathOption, Program, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, Program, fail
 from fileserver.client import ClientError
 from fileserver.lab.bench.load.noise import WrongContent
 from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.measurements.patches import measure_patches
+from fileserver.lab.cli.bench_options import directory_option
 from fileserver.lab.cli.bench_output import show_tables, tell
 
 
@@ -19,12 +20,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell
 @click.option("--mib", type=click.IntRange(1, 255), default=64, show_default=True, help="The file's size in MiB.")
 @click.option("--count", type=click.IntRange(min=1), default=100_000, show_default=True, help="Number of patches.")
 @click.option("--keep", is_flag=True, help="Keep every version of the file.")
-@click.option(
-    "--dir",
-    "directory",
-    type=PathOption(path_type=Path, exists=True, file_okay=False),
-    help="Where to keep the servers' data until the end.  [default: a temporary directory]",
-)
+@directory_option
 def patches(servers: int, mib: int, count: int, keep: bool, directory: Path | None) -> None:
     """Measure random patches of 4 KiB to one file, 20 at a time over one connection.
 

@@ -9,6 +9,7 @@ import click
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, PathOption, Program, fail
 from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.measurements.s3_puts import measure_s3_puts
+from fileserver.lab.cli.bench_options import directory_option
 from fileserver.lab.cli.bench_output import show_tables, tell
 
 
@@ -22,12 +23,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell
     type=PathOption(path_type=Path, exists=True, dir_okay=False),
     help="MinIO's server program, to run with five drives on the same disk.",
 )
-@click.option(
-    "--dir",
-    "directory",
-    type=PathOption(path_type=Path, exists=True, file_okay=False),
-    help="Where to keep the servers' data until the end.  [default: a temporary directory]",
-)
+@directory_option
 def s3_puts(servers: int, mib: int, rounds: int, secs: float, minio: Path | None, directory: Path | None) -> None:
     """Measure one client that puts a large object again and again.
 

@@ -6,11 +6,12 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, PathOption, Program, check_writable, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program, check_writable, fail
 from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.measurements.scale import measure_scale
 from fileserver.lab.bench.results import TextTable
 from fileserver.lab.bench.scale_cases import Run, case_names, measure_case
+from fileserver.lab.cli.bench_options import directory_option
 from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
 
 
@@ -18,12 +19,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
 @click.option("--servers", type=click.IntRange(1, 9), default=3, show_default=True, help="Number of servers.")
 @click.option("--photos", type=click.IntRange(1), default=1000, show_default=True, help="Base number of photos.")
 @click.option("--small", type=click.IntRange(1), default=20_000, show_default=True, help="Base number of small files.")
-@click.option(
-    "--dir",
-    "directory",
-    type=PathOption(path_type=Path, exists=True, file_okay=False),
-    help="Where to keep the servers' data until the end.  [default: a temporary directory]",
-)
+@directory_option
 @click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
 @click.option(
     "--case", "cases", type=click.Choice(case_names()), multiple=True, help="Run this case instead. Can be repeated."
