@@ -52,10 +52,13 @@ async def test_a_connection_too_many_does_not_cut_the_guaranteed_time(
 async def test_connections_too_many_do_not_add_up(autojump_clock: MockClock) -> None:
     slots = ConnectionSlots(4, guaranteed_seconds=10)
     async with trio.open_nursery() as connections:
+        for _ in range(4):
+            await connections.start(connect, slots, 1000)
+            await trio.sleep(2)
         for _ in range(20):
             await slots.wait_for_slot()
             for _ in range(2):  # The second is accepted before the first is counted.
                 await connections.start(connect, slots, 1000)
-                await trio.sleep(1)
+            await trio.sleep(0.1)
             assert len(connections.child_tasks) <= 5
         connections.cancel_scope.cancel()
