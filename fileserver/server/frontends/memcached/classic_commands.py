@@ -44,6 +44,7 @@ VERSION: Final = b"1.6.18"
 KEYS_AT_ONCE: Final = 1000
 """How many files to look up at one instant, which takes a millisecond or two."""
 KEYS_MAX: Final = 50_000
+_KEY_OVERHEAD_BYTES: Final = 56
 END: Final = b"END\r\n"
 STORED: Final = b"STORED\r\n"
 NOREPLY: Final = b"noreply"
@@ -128,11 +129,11 @@ def _get(with_cas: bool, words: Words, _: float) -> Call:
     if len(keys) > KEYS_MAX:
         raise BadLine(f"more than {KEYS_MAX} keys")
     check_keys(keys)
-    return _get_page(with_cas, keys, 0)
+    return _get_page(with_cas, keys, sum(map(len, keys)) + len(keys) * _KEY_OVERHEAD_BYTES, 0)
 
 
-def _get_page(with_cas: bool, keys: Words, start: int) -> Lookup | Immediate:
-    """Return the step that looks up some of the keys."""
+def _get_page(with_cas: bool, keys: Words, keys_bytes: int, start: int) -> Lookup | Immediate:
+    """Return the step that looks up some of the keys. All of them take ``keys_bytes`` of memory."""
     stop = start + KEYS_AT_ONCE
     page = keys[start:stop]
     try:
@@ -141,7 +142,8 @@ def _get_page(with_cas: bool, keys: Words, start: int) -> Lookup | Immediate:
         return Immediate(error.reply)
     if stop >= len(keys):
         return Lookup(names, partial(_values, page, with_cas, END))
-    return Lookup(names, partial(_values, page, with_cas, b""), partial(_get_page, with_cas, keys, stop))
+    rest = partial(_get_page, with_cas, keys, keys_bytes, stop)
+    return Lookup(names, partial(_values, page, with_cas, b""), rest, keys_bytes)
 
 
 def _values(keys: Sequence[bytes], with_cas: bool, end: bytes, found: Sequence[File | None], _: int) -> Reply:

@@ -264,6 +264,12 @@ class MemcachedConversation(Conversation[Call]):
             self._long_reply = _chunks_of(pieces)
         return chunk
 
+    @property
+    def unread_list_bytes(self) -> int:
+        """How much memory the keys of a long get take, which stay until the client has read most of the values."""
+        calls = *islice(self._queries, 1), *self.input.requests[:1]
+        return sum(call.rest_bytes for call in calls if isinstance(call, Lookup))
+
 
 def _is_silent(call: Call) -> bool:
     return isinstance(call, Change) and call.is_silent

@@ -11,7 +11,9 @@ import trio.testing
 
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.users import hash_token
+from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from tests.stage1_fileserver.server.frontends.loop_server import Server
 from tests.support.protocol_client import ProtocolClient, close_clients, connect
 
@@ -231,6 +233,22 @@ async def test_unread_lists_take_a_bounded_amount_of_memory(
     assert server.loop.connections == 1 + 4, "four lists of 5 MB fit into the limit"
     assert (await client.ask(b"list 1999\r\n")).count(b"\n") == 1 + 11 + 1
     assert (await silent[-1].reply()).count(b"\n") == 1 + 20_000 + 1
+
+
+async def test_the_keys_of_unread_gets_take_a_bounded_amount_of_memory(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client_loop, "LineConversation", MemcachedConversation)
+    limits = Limits(unread_lists_bytes=2**20, max_connections=10)
+    server = await start(nursery, limits)
+    client = await server.connect()
+    assert await client.ask(b"set key 0 0 1000\r\n%b\r\n" % bytes(1000)) == b"STORED\r\n"
+    for _ in range(5):
+        silent = await server.connect(receive_buffer_bytes=4096)
+        await silent.send(b"get%b\r\n" % (b" key" * 8000))
+        await trio.sleep(1)
+    await trio.sleep(2 * limits.check_seconds)
+    assert server.loop.connections == 1 + 2, "the keys of two gets fit into the limit"
 
 
 async def test_a_single_list_may_have_any_length(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
