@@ -100,6 +100,8 @@ class Store(State):
     on_unloaded: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Has to end the queries in progress, which would keep the old files in memory or miss them."""
     _summary_before_unloading: str = attrs.field(default="", init=False, repr=False)
+    _is_just_restored: bool = attrs.field(default=False, init=False, repr=False)
+    """Whether no entry has followed a snapshot, so that an upgrade only says which version that snapshot has."""
 
     # Changes
 
@@ -161,6 +163,7 @@ class Store(State):
 
     def advance(self, clock_us: int) -> None:
         """Advance the clock; files that are due by ``clock_us`` expire."""
+        self._is_just_restored = False
         if self._migration is not None:
             self._finish_migration()
         if self.purges.pending:
@@ -233,7 +236,7 @@ class Store(State):
 
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""
-        if self.cluster_version == BLOBS_SINCE < cluster_version:
+        if self.cluster_version == BLOBS_SINCE < cluster_version and not self._is_just_restored:
             forget_removed_blobs(self.history)
         self.cluster_version = cluster_version
         self.history.replaced.records_details = self.meter.is_enforced = cluster_version >= VERSION_4
@@ -460,7 +463,7 @@ class Store(State):
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
         self._summary_before_expiry = self._early_results = self._migration = None
-        self.is_unloaded = False
+        self.is_unloaded, self._is_just_restored = False, True
         self.upgrade(self.cluster_version)
         self.on_rules_changed()
 

@@ -183,6 +183,22 @@ def test_a_log_of_release_0_3_brings_back_no_blob_that_it_has_removed(later_file
     assert store.history.has_content(1) is (later_files == 1)
 
 
+@pytest.mark.parametrize("cluster_version", [2, 3, 4])
+def test_a_server_that_missed_the_upgrade_from_release_0_3_gets_the_same_history(cluster_version: int) -> None:
+    store, large = new_store(History(3 * PIECE_BYTES), cluster_version), bytes(PIECE_BYTES + 1)
+    run(store, write(b"a", large), delete(b"a"), *[write(b"%d" % each, large) for each in range(3)])
+    late = new_store(History(3 * PIECE_BYTES), cluster_version=2)
+    restore = late.begin_restore()
+    for chunk in store.snapshot():
+        restore.feed(chunk)
+    restore.finish()
+    late.upgrade(cluster_version)
+    for each in store, late:
+        each.advance(each.clock_us)  # Like every entry that raises the version.
+        each.upgrade(4)
+        assert each.history.has_content(1) is (cluster_version > 2)
+
+
 @pytest.mark.parametrize("cluster_version", [3, 4])
 @pytest.mark.parametrize("loss", [write(b"a"), append(b"a", b"x"), delete(b"a")])
 def test_attributes_are_in_snapshots_until_they_are_purged(cluster_version: int, loss: Proposal) -> None:
