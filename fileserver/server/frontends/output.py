@@ -92,7 +92,9 @@ class Output:
         size = sum(map(len, pieces))
         self.unsent_bytes += size
         if not self._backlog and Extent not in map(type, pieces):
-            self.buffers.extend(pieces)  # type: ignore[arg-type]  # all are bytes
+            # A search leaves an empty piece for each page without a match. If only those were offered to the socket,
+            # it would take nothing, for ever.
+            self.buffers.extend(filter(None, pieces))  # type: ignore[arg-type]  # all are bytes
             return size
         self._backlog.extend(filter(None, pieces))
         self._backlog_bytes += size

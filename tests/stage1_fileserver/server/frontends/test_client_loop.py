@@ -842,3 +842,13 @@ async def test_a_bug_in_handling_a_request_costs_only_its_connection(
     assert await unlucky.ends()
     assert "ZeroDivisionError" in caplog.text
     assert (await other.ask(b"write x 0\r\n\r\n")).startswith(b"OK")
+
+
+async def test_a_long_log_with_few_matches_is_sent(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+    """More pages in a row are empty than a socket takes at once."""
+    monkeypatch.setattr("fileserver.server.service.streams._HALF_PAGE_ITEMS", 1)
+    client = await (await start_alone(nursery)).connect()
+    await client.send(b"write other 0\r\n\r\n" * 1100 + b"write rare 0\r\n\r\n")
+    await client.replies(1101)
+    with trio.fail_after(30):
+        assert b"\n1101 write rare 0 " in await client.ask(b"log 1 1101 rare\r\n")
