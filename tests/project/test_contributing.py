@@ -40,6 +40,8 @@ def test_the_example_of_a_command(tmp_path: Path) -> None:
         shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("*.xz"))
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     source = tmp_path / "fileserver"
+    (version,) = re.findall(r"since=(\d+)", declaration)
+    insert(source / "model/versions.py", "SUPPORTED_VERSION", f'FIRST_RELEASES.setdefault({version}, "next")')
     insert(source / "model/commands.py", "TransactionCommand: TypeAlias", declaration)
     insert(source / "model/commands.py", "    | CopyPart", "| Behead")
     insert(
