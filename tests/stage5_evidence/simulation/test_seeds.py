@@ -26,6 +26,13 @@ def test_a_minute_of_faults_and_then_rest(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_tiny_slices_do_not_make_a_large_rename_take_seconds() -> None:
+    """This run renames 1,111 files, and pauses after every few. No client gets a turn meanwhile."""
+    outcome = run(Trial(seed=880_221, duration_us=10 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
+@pytest.mark.slow
 def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     seen: Counter[str] = Counter()
     apply = WatchedMachine.apply

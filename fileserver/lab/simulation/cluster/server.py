@@ -51,6 +51,7 @@ from fileserver.server.service.caller import Caller
 from fileserver.server.service.scheduler import BUDGET_MAX
 from fileserver.server.service.service import Service
 from fileserver.store.formats.batches import Payload, blobs_in
+from fileserver.store.meter import Meter
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from raftnode.attachments import ApplicationMessage
@@ -86,6 +87,7 @@ RESULT_BYTES_MAX = 200
 OPERATOR_TOKEN = b"operators-token"
 STRANGER = Author(b"stranger", WITHOUT_USERS)
 AS_OPERATOR = b"auth operator %b\r\n" % OPERATOR_TOKEN
+USUAL_SLICE_FILES = Meter().slice_files
 TICK_US = 1_000_000
 STARVED_TICKS = 5
 """A scheduler that stays busy for longer is starving a client: no simulated workload takes this long."""
@@ -188,10 +190,12 @@ class WatchedMachine:
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result] | None:
         """See Machine. Some runs pause after every few files, and each server does so in other places."""
-        self._server.work_us += self._server.apply_us
+        work_us, meter = self._server.apply_us, self._store.meter
         if self._server.environment.options.halfway:
-            meter = self._store.meter
             meter.slice_files, meter.slice_steps = 1 + self._server.server_id % 3, 300
+        if self._store.is_halfway:  # Smaller slices don't make the same batch more work.
+            work_us = work_us * meter.slice_files // USUAL_SLICE_FILES
+        self._server.work_us += work_us
         start = payload.tell()
         batch = payload.read()
         payload.seek(start)
