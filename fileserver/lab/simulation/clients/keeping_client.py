@@ -213,7 +213,8 @@ def _are_versions(model: FilesModel, name: bytes, reply: Reply, moment: Moment) 
         is_deletion = change.what in (EventKind.DELETE, EventKind.EXPIRE)
         if (each["size"], each.get("deleted", False)) != (len(change.left.content), is_deletion):
             return False
-        if each["version"] in moment.kept.purged and not is_deletion:  # The log goes on showing a deletion, too.
+        # The log goes on showing a deletion. A version can be purged from the history alone, and still be kept.
+        if each["version"] in moment.kept.purged and not is_deletion and not each.get("kept"):
             return False
     kept = [entry.version for entry in reversed(moment.kept.of(name)) if entry.kind is not VersionKind.CURRENT]
     current = [each["version"] for each in shown if each.get("latest") and not each.get("deleted")]
