@@ -144,9 +144,10 @@ class _Recovery:
         return size // self._options.raft.snapshot_chunk_bytes * self._round_trip_us
 
     def _room_us(self) -> int:
-        """Return how long a server may wait that had no room for a snapshot, before it asks for it again."""
-        receives = any(server.up and server.node.raft.incoming is not None for server in self._servers)
-        return NO_ROOM_PAUSE_US if receives else 0
+        """Return how long a server may wait that had no room for a snapshot, before it makes or asks for it again."""
+        running = [server for server in self._servers if server.up]
+        may_wait = any(it.node.raft.incoming is not None or it.storage.snapshot_lacks_room for it in running)
+        return NO_ROOM_PAUSE_US if may_wait else 0
 
     def _entries_us(self) -> int:
         """Return how long it may take to send the entries that a server lacks."""
