@@ -215,7 +215,7 @@ async def serve(
                 Eraser(store, node, storage, runtime, _log_event).run,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
                 pruner_for(service, node, runtime, backend.date).run,
-                Compactor(service, runtime.signal, runtime.sleep, lambda: node.raft.is_leader).run,
+                Compactor(service, runtime.signal, runtime.sleep, lambda: node.is_up_to_date_leader).run,
                 *sealing_job_for(store, node, blobs, runtime, _blob_options(config).memory_bytes).tasks(),
                 gateway.run,
                 *admitting,

@@ -276,6 +276,11 @@ class Node:
         return self.disk_space.refuses_changes
 
     @property
+    def is_up_to_date_leader(self) -> bool:
+        """Whether this server leads, and has applied everything that earlier leaders committed."""
+        return self.raft.is_leader and self.raft.log.term_at(self.replica.applied_index) == self.raft.current_term
+
+    @property
     def log_bytes(self) -> int:
         """The size of the log on disk."""
         return self._storage.log_bytes

@@ -70,6 +70,7 @@ class Compactor:
     _signal: Callable[[], Signal]
     _sleep: Callable[[int], Awaitable[None]]
     _is_leader: Callable[[], bool]
+    """False while a new leader replays its log, since later entries may have freed the blobs that its files name."""
 
     async def run(self) -> None:
         """Look at the files that have changed again and again, until cancelled."""

@@ -233,7 +233,7 @@ def sealing_job_for(store: Store, node: Node, blobs: BlobStore, runtime: Runtime
     """Return the job of a server in a cluster, whose content may take ``memory_bytes``."""
 
     def may_propose() -> bool:
-        return node.raft.is_leader and not node.refuses_changes
+        return node.is_up_to_date_leader and not node.refuses_changes
 
     # Each snapshot rewrites what is loose, which should be little beside the log that the snapshot replaces.
     log_bytes = node.options.snapshot_log_bytes

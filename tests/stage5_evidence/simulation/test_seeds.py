@@ -32,6 +32,12 @@ def test_tiny_slices_do_not_make_a_large_rename_take_seconds() -> None:
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
 
+def test_a_leader_that_replays_its_log_reports_no_freed_blob_as_damaged() -> None:
+    """In this run, the leader's snapshot has a file to compact, and the next entry has freed its blob."""
+    outcome = run(Trial(seed=881_836, duration_us=10 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
 @pytest.mark.slow
 def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     seen: Counter[str] = Counter()

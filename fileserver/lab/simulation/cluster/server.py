@@ -542,7 +542,7 @@ class SimulatedServer:
             eraser = Eraser(self.store, self.node, self.storage, self.runtime, self._log)
             pruning = (pruner.run, eraser.run) if self.environment.load.keepers else ()
             compactor = Compactor(
-                self.service, self.runtime.signal, self.runtime.sleep, lambda: self.node.raft.is_leader
+                self.service, self.runtime.signal, self.runtime.sleep, lambda: self.node.is_up_to_date_leader
             )
             if self.environment.load.edits:
                 content += (compactor.run,)
