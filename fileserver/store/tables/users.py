@@ -128,7 +128,7 @@ class UserTable:
         credential = old.credential if settings.token is None else self.last_credential + 1
         limit = old.requests_per_second if settings.requests_per_second is None else settings.requests_per_second
         if name == ANYONE and limit != old.requests_per_second and not may_limit_anyone:
-            raise Refused(DENIED)  # That limit also applies to the public files of other folders.
+            raise Refused(DENIED)  # The limit also applies to the public files of other folders.
         token = old.token if settings.token is None else settings.token
         kept = tuple(each for each in old.old_secrets if each.is_key or settings.token is None)
         user = User(name, credential, token, permissions, limit, old.key_credential, old.key, kept)

@@ -80,7 +80,7 @@ async def test_a_server_works_without_the_libraries_for_http(
 
 
 async def test_silent_connections_do_not_add_up_when_it_fails_again(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """They would take the open files that the server needs for its log and snapshots."""
+    """Silent connections would take the open files that the server needs for its log and snapshots."""
     (tmp_path / "uvloop.py").write_text("raise ImportError('broken')")
     cluster = make_cluster(1)
     cluster.prefix = ("env", f"PYTHONPATH={tmp_path}:{ROOT}")

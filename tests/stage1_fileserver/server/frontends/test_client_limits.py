@@ -20,8 +20,8 @@ def test_default_number_of_connections(monkeypatch: pytest.MonkeyPatch, limit: i
 
 
 def test_clients_cannot_use_up_the_files_that_a_server_needs() -> None:
-    strangers = TransportLimits().strangers_count_max
-    assert 64 + 2 * fallback.CONNECTIONS_MAX + 2 * strangers <= FILES_RESERVED
+    unauthenticated = TransportLimits().strangers_count_max
+    assert 64 + 2 * fallback.CONNECTIONS_MAX + 2 * unauthenticated <= FILES_RESERVED
 
 
 INFINITY = resource.RLIM_INFINITY
