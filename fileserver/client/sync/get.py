@@ -58,6 +58,8 @@ class Get:
         """Pairs that were found to be the same. Later runs needn't read them again."""
         self._last_files: dict[bytes, list[RemoteFile]] = {}
         """What each root had when it was last downloaded, without empty folders."""
+        self._skipped_locks: set[bytes] = set()
+        """The locks of the last listing. Later runs needn't name them again."""
 
     async def run(self) -> bool:
         """Download what differs. Return whether the directory now has one instant's files, except impossible ones.
@@ -87,13 +89,21 @@ class Get:
         else:
             unknown = await self._transfer.unknown_files(instant.version)
         self._known = {path: pair for path, pair in self._known.items() if path in listed}
+        locks = {path for path, file in listed.items() if self._is_lock(path, file)}
+        self._transfer.report_skipped_locks(locks - self._skipped_locks)
+        self._skipped_locks = locks
         attempt = _Attempt(self._transfer, self.target, self._known)
         try:
-            await attempt.run(listed, partial, unknown)
+            await attempt.run(listed, locks, partial, unknown)
         finally:
             self.has_changed |= attempt.has_changed
             self.target.tidy()
         return attempt
+
+    def _is_lock(self, path: bytes, file: RemoteFile) -> bool:
+        """Return whether a file is a lock that the user hasn't named. Uploaded again, it would never expire."""
+        is_past = self._transfer.client.shown_instant is not None  # Kept versions have no expiry.
+        return file.has_lock_mark and (file.expires or is_past) and path not in self._transfer.roots
 
     async def _partly_readable(self) -> set[bytes]:
         """Return the roots whose listings don't prove that a file is gone."""
@@ -158,9 +168,10 @@ class _Attempt:
         self._links: Final[dict[bytes, bytes]] = {}
         """The targets of links that are yet to be made."""
 
-    async def run(self, listed: dict[bytes, RemoteFile], partial: set[bytes], unknown: Unknown) -> None:
+    async def run(
+        self, listed: dict[bytes, RemoteFile], locks: set[bytes], partial: set[bytes], unknown: Unknown
+    ) -> None:
         transfer = self._transfer
-        locks = {path for path, file in listed.items() if self._is_lock(path, file)}
         # A folder exists even if all of its files are left out.
         folders = parents_of([*locks, *filter(transfer.is_excluded, listed)]) - {b""}
         listed = dict.fromkeys(folders, _BARE_FOLDER) | {path: it for path, it in listed.items() if path not in locks}
@@ -199,11 +210,6 @@ class _Attempt:
             self._finish_directory(path, permissions[path], is_empty=path not in parents)
         if not self._rules.is_dry_run:
             await self._target.flush()
-
-    def _is_lock(self, path: bytes, file: RemoteFile) -> bool:
-        """Return whether a file is a lock that the user hasn't named. Uploaded again, it would never expire."""
-        is_past = self._transfer.client.shown_instant is not None  # Kept versions have no expiry.
-        return file.has_lock_mark and (file.expires or is_past) and path not in self._transfer.roots
 
     def _possible(self, listed: dict[bytes, RemoteFile]) -> dict[bytes, RemoteFile]:
         """Return the files that a file system can hold, and report the others. Open the target for this."""

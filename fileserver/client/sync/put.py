@@ -120,6 +120,7 @@ class Put:
         """Return the remote files that don't exist locally. What is unreadable or excluded may exist."""
         unknown = {*refused, *map(counterpart_of, refused)}
         missing = [path for path in self._remote if path not in self._local]
+        self._transfer.report_skipped_locks(filter(self._is_lock, missing))
         kept = {
             path
             for path in missing

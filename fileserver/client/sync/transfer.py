@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 
 import attrs
@@ -73,6 +73,13 @@ class Transfer:
         if (root := self.root_of(path)) and root in self.roots:
             path = last_of(self.roots[root]) + path[len(root.removesuffix(b"/")) :]
         return path
+
+    def report_skipped_locks(self, paths: Iterable[bytes]) -> None:
+        """Name the locks that are left alone, except those that the user has excluded."""
+        for path in sorted(paths):
+            if not self.is_excluded(path):
+                shown = self.remote_path(path).decode(errors="backslashreplace")
+                self.report.warn(f"skipped, because it is a lock: {shown}")
 
     def local_files(self) -> Tree:
         """List the local side."""

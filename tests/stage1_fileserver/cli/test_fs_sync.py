@@ -733,3 +733,22 @@ def test_get_leaves_out_a_lock_unless_it_is_named(fs: Run, client: Client) -> No
     assert fs("get", "t/", "past", "--at", str(version)).returncode == 0
     assert contents(Path("out")) == contents(Path("past")) == {"f": b"x"}
     assert Path("leader").read_bytes() == b"me"
+
+
+def test_get_names_the_locks_that_it_leaves_out(fs: Run, client: Client) -> None:
+    client.write("t/f", b"x")
+    with client.election("t/leader", "me"):
+        done = fs("get", "t/", "out")
+        assert (done.returncode, done.stdout) == (0, b"1 transferred (1 bytes)\n")
+        assert done.stderr == b"skipped, because it is a lock: t/leader\n"
+        assert fs("get", "t/", "out", "--exclude", "leader").stderr == b""
+
+
+def test_put_names_the_locks_that_it_does_not_delete(fs: Run, client: Client) -> None:
+    make_files(Path("in"), {"f": b"x"})
+    with client.election("t/leader", "me"):
+        done = fs("put", "in", "t/", "--delete")
+        assert (done.returncode, done.stdout) == (0, b"1 transferred (1 bytes)\n")
+        assert done.stderr == b"skipped, because it is a lock: t/leader\n"
+        assert fs("put", "in", "t/", "--delete", "--exclude", "leader").stderr == b""
+        assert fs("put", "in", "t/").stderr == b""
