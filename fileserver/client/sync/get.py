@@ -83,13 +83,15 @@ class Get:
         partial = await self._partly_readable()
         listed = await self._transfer.remote_files()
         partial |= await self._partly_readable()  # A permission may have been given or taken in the meantime.
+        locks = {path for path, file in listed.items() if self._is_lock(path, file)}
         unknown = Unknown()
         if (instant := self._transfer.client.shown_instant) is None:
-            await self._check_sources(listed)
+            # A lock also appears in a cluster that is yet to be restored, so it is no reason to delete local files.
+            ignored = locks if self._transfer.rules.deletes else set()
+            await self._check_sources({path: file for path, file in listed.items() if path not in ignored})
         else:
             unknown = await self._transfer.unknown_files(instant.version)
         self._known = {path: pair for path, pair in self._known.items() if path in listed}
-        locks = {path for path, file in listed.items() if self._is_lock(path, file)}
         self._transfer.report_skipped_locks(locks - self._skipped_locks)
         self._skipped_locks = locks
         attempt = _Attempt(self._transfer, self.target, self._known)

@@ -752,3 +752,11 @@ def test_put_names_the_locks_that_it_does_not_delete(fs: Run, client: Client) ->
         assert done.stderr == b"skipped, because it is a lock: t/leader\n"
         assert fs("put", "in", "t/", "--delete", "--exclude", "leader").stderr == b""
         assert fs("put", "in", "t/").stderr == b""
+
+
+def test_a_lock_in_a_folder_without_files_does_not_let_get_delete_everything(fs: Run, client: Client) -> None:
+    make_files(Path("out"), {"f": b"x"})
+    with client.lock("t/lock"):
+        done = fs("get", "t/", "out", "--delete")
+    assert (done.returncode, done.stderr) == (1, b"there is no such file or folder: t/\n")
+    assert contents(Path("out")) == {"f": b"x"}
