@@ -490,6 +490,10 @@ class Connection(asyncio.Protocol):
                     await self._change()
         except ClientError as error:  # The head has been sent, so no error document can follow.
             _log.warning("an HTTP response was cut short", extra={"why": str(error)})
+        except asyncio.CancelledError:
+            if ends_by_closing:  # Otherwise TLS would announce an orderly end before the reset.
+                self._transport.abort()
+            raise
         self._is_last = True
         return self._transport.abort()
 

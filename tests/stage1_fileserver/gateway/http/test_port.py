@@ -79,6 +79,8 @@ class Port:
                 yield PIECE
             if path == "/failing":
                 raise NotAppliedError("the server has gone")
+            if path == "/endless":
+                await asyncio.Event().wait()
         finally:
             self.has_ended.set()
 
@@ -91,14 +93,14 @@ class Port:
 
 
 @contextmanager
-def serving(certificates: Path | None = None, **limits: float) -> Iterator[Port]:
+def serving(certificates: Path | None = None, last_seconds: float = PATIENCE, **limits: float) -> Iterator[Port]:
     port, patient = Port(), {"idle_seconds": PATIENCE, "head_seconds": PATIENCE, "unread_seconds": PATIENCE}
     tls = None
     if certificates is not None:
         tls = TlsPort(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
         tls.context.load_cert_chain(certificates / "server-1.pem", certificates / "server-1.key")
         port.tls = ssl.create_default_context(cafile=certificates / "ca.pem")
-    with gateway.serving(port, ConnectionLimits(**patient | limits), PATIENCE, tls=tls) as (number, port.stop):
+    with gateway.serving(port, ConnectionLimits(**patient | limits), last_seconds, tls=tls) as (number, port.stop):
         port.address = ("127.0.0.1", number)
         try:
             yield port
@@ -366,6 +368,16 @@ def test_only_a_complete_response_without_a_length_ends_orderly_in_http_1_0(port
         assert body_on(client) == PIECE
     with port.connect(b"GET /unsized/failing HTTP/1.0\r\n\r\n") as client, pytest.raises(ConnectionResetError):
         body_on(client)
+
+
+def test_a_response_that_a_stop_cuts_does_not_look_complete_in_http_1_0(tls: Path | None) -> None:
+    with serving(tls, last_seconds=0) as port, port.connect(b"GET /unsized/endless HTTP/1.0\r\n\r\n") as client:
+        if isinstance(client, ssl.SSLSocket):
+            client.suppress_ragged_eofs = False
+        with response_on(client) as response:
+            port.stop()
+            with pytest.raises((ConnectionResetError, ssl.SSLEOFError)):
+                response.read()
 
 
 def test_a_stop_closes_idle_connections_and_lets_requests_finish(port: Port) -> None:
