@@ -18,6 +18,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryFile
+from threading import Event
 from typing import IO, NamedTuple
 from xml.etree import ElementTree
 
@@ -250,7 +251,8 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
         type=float,
         default=60,
         metavar="MINUTES",
-        help="kill a step that takes longer, and go on (default %(default)s)",
+        help="kill a step that takes longer, and go on; a step in the background has this long after the others "
+        "(default %(default)s)",
     )
     split = arguments.index("--") if "--" in arguments else len(arguments)
     options = parser.parse_args(arguments[:split])
@@ -262,6 +264,8 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
 
 def run_all(steps: list[Step], seconds_max: float) -> int:
     """Run the steps, each for a limited time, print a summary, and return 0 if all of them passed, else 1."""
+    # A step in the background may get hardly any processor time before this, so its limit only begins here.
+    foreground_has_ended = Event()
 
     def run(step: Step, output: IO[str] | None = None) -> tuple[str, int | None, float, list[str]]:
         environment = os.environ | ({effort.VARIABLE: "1"} if step.is_thorough else {})
@@ -270,19 +274,25 @@ def run_all(steps: list[Step], seconds_max: float) -> int:
             reporting = [f"--junit-xml={report.name}"] if step.command[0] == "pytest" else []
             yields = step.is_in_background and len(steps) > 1
             command = [*LOW_PRIORITY * yields, sys.executable, "-m", *step.command, *reporting]
-            status = run_with_limit(command, seconds_max, env=environment, stdout=output, stderr=output)
+            after = foreground_has_ended if step.is_in_background else None
+            status = run_with_limit(command, seconds_max, after=after, env=environment, stdout=output, stderr=output)
             return step.title, status, time.monotonic() - started_at, failures_in(report.read())
 
     outcomes, background = [], []
     with ExitStack() as files, ThreadPoolExecutor() as threads:
-        for step in sorted(steps, key=lambda step: not step.is_in_background):
-            if step.is_in_background:
-                output = files.enter_context(TemporaryFile("w+"))
-                background.append((step, output, threads.submit(run, step, output)))
-            else:
-                wait([outcome for _, _, outcome in background if step.is_alone])
+        try:
+            for step in sorted(steps, key=lambda step: (not step.is_in_background, step.is_alone)):
+                if step.is_in_background:
+                    output = files.enter_context(TemporaryFile("w+"))
+                    background.append((step, output, threads.submit(run, step, output)))
+                    continue
+                if step.is_alone:
+                    foreground_has_ended.set()
+                    wait([outcome for _, _, outcome in background])
                 print(f"\n=== {step.title}", flush=True)
                 outcomes.append(run(step))
+        finally:
+            foreground_has_ended.set()
         for step, output, outcome in background:
             print(f"\n=== {step.title}", flush=True)
             outcomes.append(outcome.result())

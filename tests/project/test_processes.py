@@ -3,6 +3,7 @@
 import os
 import signal
 from pathlib import Path
+from threading import Event
 
 import pytest
 
@@ -49,6 +50,18 @@ def test_a_step_in_the_background_is_shown_and_counts(capfd: pytest.CaptureFixtu
     output = capfd.readouterr().out
     assert "No module named missing" in output.partition("=== behind")[2]
     assert [line.partition(" (")[0] for line in output.splitlines()[-2:]] == ["passed  in front", "FAILED  behind"]
+
+
+def test_a_limit_does_not_count_before_its_event() -> None:
+    assert run_with_limit(["sleep", "0.3"], 0, after=Event()) == 0
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_run_ends_although_a_step_in_the_background_hangs(capfd: pytest.CaptureFixture[str], is_alone: bool) -> None:
+    hanging = ["timeit", "-s", "import time", "time.sleep(1000)"]
+    steps = [Step("behind", hanging, is_in_background=True), Step("in front", hanging, is_alone=is_alone)]
+    assert run_all(steps, seconds_max=0.1) == 1
+    assert capfd.readouterr().out.splitlines()[-1].startswith("FAILED  behind (killed after ")
 
 
 def test_a_test_that_fails_only_the_first_time_fails_the_run(

@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+from threading import Event
 from types import TracebackType
 from typing import Any, Final
 
@@ -25,10 +26,15 @@ class Process(subprocess.Popen[Any]):
         super().__exit__(kind, error, traceback)
 
 
-def run_with_limit(command: list[str], seconds_max: float, **options: Any) -> int | None:
-    """Run a command, and return its exit status. If it takes too long, kill it and its children, and return None."""
+def run_with_limit(command: list[str], seconds_max: float, *, after: Event | None = None, **options: Any) -> int | None:
+    """Run a command, and return its exit status. If it takes too long, kill it and its children, and return None.
+
+    With ``after``, the time counts only from that event on.
+    """
     with subprocess.Popen(command, start_new_session=True, **options) as process:
         try:
+            while after is not None and process.poll() is None and not after.wait(0.1):
+                pass
             return process.wait(seconds_max)
         except subprocess.TimeoutExpired:
             return None
