@@ -52,7 +52,12 @@ def needs(program: str) -> pytest.MarkDecorator:
 
 @needs("promtool")
 @pytest.mark.parametrize(
-    ("command", "file"), [("check config", "prometheus.yml"), slow("test rules", "quintet.rules.test.yml")]
+    ("command", "file"),
+    [
+        ("check config", "prometheus.yml"),
+        slow("test rules", "quintet.rules.test.yml"),
+        slow("test rules", "quintet.rules.hours.test.yml"),
+    ],
 )
 async def test_promtool_accepts_the_configuration_and_the_alerts(command: str, file: str) -> None:
     check = await trio.run_process(

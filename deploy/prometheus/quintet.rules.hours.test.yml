@@ -1,0 +1,56 @@
+# promtool test rules quintet.rules.hours.test.yml
+# Alerts that wait for hours. The evaluation interval applies to a whole file, and they need no short one.
+rule_files:
+  - quintet.rules.yml
+
+evaluation_interval: 5m
+
+tests:
+  - name: backups stop in one cluster, and never begin in another
+    interval: 5m
+    input_series:
+      - {series: 'quintet_last_backup_timestamp_seconds{job="stopped", instance="a"}', values: 3600x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="regular", instance="a"}', values: 1+300x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="regular", instance="behind"}', values: 1x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="never", instance="a"}', values: 0x340}
+      - {series: 'quintet_problem{job="stopped", instance="a", kind="backup_old"}', values: 0x324 1x15}
+      - {series: 'quintet_problem{job="regular", instance="a", kind="backup_old"}', values: 0x340}
+      - {series: 'quintet_problem{job="regular", instance="behind", kind="backup_old"}', values: 0x312 1x27}
+      - {series: 'quintet_files{job="never", instance="a"}', values: 5x340}
+      - {series: 'quintet_last_backup_timestamp_seconds{job="empty", instance="a"}', values: 0x340}
+      - {series: 'quintet_files{job="empty", instance="a"}', values: 0x340}
+    alert_rule_test:
+      - {eval_time: 25h, alertname: QuintetBackupTooOld, exp_alerts: []}
+      - {eval_time: 25h, alertname: QuintetNoBackup, exp_alerts: []}
+      - eval_time: 28h
+        alertname: QuintetBackupTooOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stopped}
+            exp_annotations:
+              summary: The last backup was completed 1d 3h 0m 0s ago.
+      - eval_time: 28h
+        alertname: QuintetNoBackup
+        exp_alerts:
+          - exp_labels: {severity: warning, job: never}
+            exp_annotations:
+              summary: The cluster has files, but has never been backed up.
+
+  - name: a certificate is refused in the middle of an upgrade that nobody finishes
+    interval: 5m
+    input_series:
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="certificate_refused"}', values: 1x80}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="upgrade_unfinished"}', values: 1x80}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: QuintetUpgradeUnfinished}
+      - eval_time: 1h
+        alertname: QuintetServerProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet, instance: a, kind: certificate_refused}
+            exp_annotations:
+              summary: a has the problem certificate_refused.
+      - eval_time: 6h30m
+        alertname: QuintetUpgradeUnfinished
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet}
+            exp_annotations:
+              summary: Some servers still run the previous release, or haven't started since the upgrade.
