@@ -20,9 +20,12 @@ from fileserver.lab.torture.servers import Servers
 SETTINGS: Mapping[str, int] = {
     "snapshot_log_bytes": 2 * 1024 * 1024,
     "content_memory_bytes": 384 * 1024,
-    "history_bytes": 8 * 1024 * 1024,
+    "history_bytes": 1024 * 1024,
 }
-"""Faults are to hit snapshots, and servers that read large content from disk and remove it. The rest is as usual."""
+"""Faults are to hit snapshots, and servers that read large content from disk and remove it. The rest is as usual.
+
+The history is small, because a larger snapshot is made less often, and every restart then replays more of the log.
+"""
 
 
 @attrs.frozen(slots=True, kw_only=True)
