@@ -94,10 +94,7 @@ UNMEASURED = {
     "tests/stage3_raftnode/network/test_messenger.py",
 }
 """Those among them that run the same lines over and over."""
-ALONE = (
-    "tests/stage5_evidence/test_torture_with_every_fault.py",
-    "tests/stage6_speed/test_growth.py",
-)
+ALONE = ("tests/stage6_speed/test_growth.py",)
 """Tests that measure time, which other tests would disturb."""
 COMPUTING = (
     "tests/stage5_evidence/simulation/test_planted_bugs.py",

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
 from fileserver.lab.torture.injection.plan import FaultKind
 from tests.support.clusters import program_command, program_environment
 
-RUN_SECONDS = 200.0
+RUN_SECONDS = 260.0
 ALL_KINDS = {kind.value for kind in FaultKind}
 
 
@@ -25,6 +26,12 @@ def torture(*arguments: str | Path) -> str:
 def kinds_in(output: str) -> set[str]:
     """Return the kinds of faults in the table."""
     return {line.split()[0] for line in output.splitlines() if line.split() and line.split()[0] in ALL_KINDS}
+
+
+def answered_in(output: str) -> int:
+    """Return the number of answered operations."""
+    (number,) = re.findall(r"([\d,]+) operations in \d+ s", output)
+    return int(number.replace(",", ""))
 
 
 def left_out(output: str) -> set[str]:

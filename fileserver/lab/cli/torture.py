@@ -86,6 +86,12 @@ class FaultKinds(click.ParamType[tuple[FaultKind, ...]]):
     help="The run fails if fewer requests per second are answered.",
 )
 @click.option(
+    "--stretch",
+    is_flag=True,
+    help="For a slow or busy machine: before each fault, wait until the clients have caught up with --rate-min, which "
+    "then counts per planned second. The run may take longer than --minutes.",
+)
+@click.option(
     "--artifacts",
     type=click.Path(path_type=Path, file_okay=False),
     help="Keep the history, the plan and the logs in this directory. A run that fails keeps them in any case, and says "
@@ -104,6 +110,7 @@ def main(
     clients: int,
     rate: float,
     rate_min: float,
+    stretch: bool,
     artifacts: Path | None,
     proxy: bool,
 ) -> None:
@@ -119,6 +126,8 @@ def main(
     """
     if context.invoked_subcommand is not None:
         return
+    if stretch and rate < rate_min:
+        raise click.UsageError("--stretch can't catch up with a --rate-min above --rate: raise --rate")
     check_directory(artifacts)
     isolate()
     seed = random.randrange(1 << 32) if seed is None else seed
@@ -128,7 +137,7 @@ def main(
         is_isolated = namespaces.is_isolated()
         with make_environment(directory / "run", ids, kinds, dice, isolated=is_isolated, proxy=proxy) as environment:
             plan = make_plan(seed, round(minutes * 60e6), ids, environment.kinds)
-            options = Options(plan=plan, clients=clients, rate=rate, rate_min=rate_min)
+            options = Options(plan=plan, clients=clients, rate=rate, rate_min=rate_min, stretch=stretch)
             messages.print(f"{count} servers, {clients} clients, seed {seed}; {environment.network.kind}", style="dim")
             for line in environment.skipped:
                 messages.print(f"left out: {line}", style="yellow", markup=False)
@@ -140,7 +149,8 @@ def main(
                 keep(report, environment.servers, artifacts)
         chosen = ",".join(kind.value for kind in FaultKind if kind in environment.kinds) or NO_FAULTS
         replay = as_typed("bin/torture") + f" --minutes {minutes:g} --seed {seed} --servers {count} --clients {clients}"
-        replay += f" --rate {rate:g} --rate-min {rate_min:g} --faults {chosen}{' --proxy' if proxy else ''}"
+        replay += f" --rate {rate:g} --rate-min {rate_min:g} --faults {chosen}"
+        replay += " --stretch" * stretch + " --proxy" * proxy
         show(report, replay, artifacts)
     sys.exit(0 if report.is_good else EXIT_BAD)
 

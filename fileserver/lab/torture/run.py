@@ -32,6 +32,7 @@ from fileserver.lab.torture.environment import Environment
 from fileserver.lab.torture.injection import content_faults, disk_faults, network_faults, process_faults
 from fileserver.lab.torture.injection.faults import FaultInjector, Injection, Run
 from fileserver.lab.torture.injection.plan import FaultKind, Plan
+from fileserver.lab.torture.injection.schedule import STALL_SECONDS, Schedule
 from fileserver.lab.torture.report import Load, Report
 from fileserver.lab.torture.s3_wire import S3Wire
 from fileserver.lab.torture.servers import Servers
@@ -69,6 +70,8 @@ class Options:
     rate: float = 450.0
     """The number of operations per second to aim at."""
     rate_min: float = 300.0
+    stretch: bool = False
+    """Whether faults wait for the operations that `rate_min` demands, which then counts per second of the plan."""
 
 
 class Watcher(Protocol):
@@ -132,7 +135,7 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
         judgement=judgement,
         judged_in_seconds=trio.current_time() - began_at,
         load=load,
-        rate_min=options.rate_min,
+        rate_min=0 if options.stretch else options.rate_min,  # The schedule has waited for the load, or given up.
         state_hash=state_hash,
     )
 
@@ -163,6 +166,7 @@ async def _under_faults(
     addresses = run.servers.addresses
     s3_addresses = [run.servers.config.server(server).addresses["s3"] for server in run.servers.ids]
     pacer = Pacer(options.rate)
+    schedule = Schedule(run.started_at, lambda: record.answered, options.rate_min if options.stretch else 0)
     async with trio.open_nursery() as watching:
         watching.start_soon(_watch, run, record, problems, watcher)
         # Clients aren't cancelled: a change that was sent but isn't in the history would look like a bug.
@@ -171,10 +175,12 @@ async def _under_faults(
                 uses_s3 = number % S3_CLIENT_EVERY == S3_CLIENT_EVERY - 1
                 client = Client(record, s3_addresses, number, s3) if uses_s3 else Client(record, addresses, number)
                 working.start_soon(client.work, workload, pacer, lambda: is_over)
-            await FaultInjector(run, options.plan, INJECTIONS).run()
-            await trio.sleep_until(run.started_at + options.plan.duration_us / 1e6)
+            await FaultInjector(run, options.plan, INJECTIONS).run(schedule)
+            await schedule.until(options.plan.duration_us)
             is_over = True
         watching.cancel_scope.cancel()
+    if schedule.has_given_up:
+        problems.append(f"no request was answered for {STALL_SECONDS:.0f} s")
     problems += run.servers.deaths()
 
 

@@ -174,6 +174,12 @@ def test_bench_does_not_create_a_mistyped_directory(tmp_path: Path) -> None:
     assert not missing.exists()
 
 
+def test_torture_refuses_to_wait_for_more_load_than_it_makes() -> None:
+    done = invoke("torture", "--stretch", "--rate", "10")
+    assert done.returncode == 2
+    assert "raise --rate" in done.stderr.decode()
+
+
 def test_torture_without_faults_must_be_requested_explicitly() -> None:
     done = invoke("torture", "--faults", "")
     assert done.returncode == 2

@@ -19,6 +19,7 @@ from fileserver.lab.replies import Reply, ReplyBuffer
 from fileserver.lab.torture.clients import connect
 from fileserver.lab.torture.disks import SmallDisks
 from fileserver.lab.torture.injection.plan import Fault, FaultKind, Plan
+from fileserver.lab.torture.injection.schedule import Schedule
 from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.servers import Servers
 from fileserver.local_cluster.processes import NotRunning
@@ -147,11 +148,11 @@ class FaultInjector:
         self._injections = injections
         self._reservations = {group: Reservations(plan.servers) for group in set(_GROUPS.values())}
 
-    async def run(self) -> None:
+    async def run(self, schedule: Schedule) -> None:
         """Start every fault at its time; return when all are healed."""
         async with trio.open_nursery() as nursery:
             for fault in self._plan.faults:
-                await trio.sleep_until(self._world.started_at + fault.at_us / 1e6)
+                await schedule.until(fault.at_us)
                 nursery.start_soon(self._carry_out, fault)
 
     async def _carry_out(self, fault: Fault) -> None:
