@@ -21,6 +21,7 @@ import trio
 
 from fileserver.cli.__main__ import run
 from raftnode.disk_tasks import saver
+from raftnode.eventloop import ticks
 from raftnode.node.node import Node
 
 NAMES: Final = ("calls", "turns", "polls", "receives", "sends", "flushes")
@@ -62,6 +63,7 @@ def _count(directory: Path) -> None:
 
 def _stop_periodic_tasks() -> None:
     """Let tasks that sleep for long sleep forever. Their work depends on the time that passes, not on requests."""
+    ticks.TICK_SECONDS = math.inf  # Otherwise they would wait for a tick, without calling trio.sleep.
     sleep = trio.sleep
     trio.sleep = lambda seconds: sleep(seconds if seconds < 0.1 else math.inf)
 
