@@ -24,6 +24,8 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 INSTALLING = "quintet: installing the dependencies into .venv, which takes about half a minute "
 ONCE = INSTALLING + "(only once) ...\n"
 WAITING = "quintet: waiting for another program of this checkout, which is installing the dependencies ...\n"
+BYTECODE = shutil.ignore_patterns("__pycache__")
+"""Other tests may be writing it, under a temporary name that is gone in a moment."""
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +34,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     root = tmp_path_factory.mktemp("bootstrap") / "a checkout"
     root.mkdir()
     for name in ("bin", "fileserver", "raftnode", "statemachine"):
-        shutil.copytree(ROOT / name, root / name, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(ROOT / name, root / name, ignore=BYTECODE)
     for name in ("pyproject.toml", "requirements.lock", "requirements-dev.lock"):
         shutil.copy(ROOT / name, root / name)
     command = [str(root / "bin" / "fs"), "--help"]
@@ -110,7 +112,7 @@ def test_a_user_without_write_access_is_told_who_can_make_the_environment(
 def small(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A checkout that needs no packages, so that its environment is made quickly."""
     root = tmp_path_factory.mktemp("small") / "checkout"
-    shutil.copytree(ROOT / "bin", root / "bin")
+    shutil.copytree(ROOT / "bin", root / "bin", ignore=BYTECODE)
     (root / "requirements.lock").write_text("# nothing\n")
     assert made(root).startswith(ONCE)
     return root
@@ -204,7 +206,7 @@ def failure(root: Path, **environment: str) -> str:
 
 @pytest.mark.slow
 def test_an_unreachable_package_index_is_reported_in_one_line(tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "bin", tmp_path / "bin")
+    shutil.copytree(ROOT / "bin", tmp_path / "bin", ignore=BYTECODE)
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))  # and never listens
         index = f"http://127.0.0.1:{bound.getsockname()[1]}/"
@@ -220,7 +222,7 @@ def test_a_full_disk_is_reported_in_one_line(tmp_path: Path) -> None:
     if subprocess.run(mount, capture_output=True, check=False).returncode != 0:
         pytest.skip("this user can't mount a small file system")
     try:
-        shutil.copytree(ROOT / "bin", tmp_path / "bin")
+        shutil.copytree(ROOT / "bin", tmp_path / "bin", ignore=BYTECODE)
         assert failure(tmp_path) == (
             f"quintet: could not install the dependencies: the disk with {tmp_path} is full; "
             "make room, and start the program again"
@@ -230,7 +232,7 @@ def test_a_full_disk_is_reported_in_one_line(tmp_path: Path) -> None:
 
 
 def test_without_a_recent_python(tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "bin", tmp_path / "checkout" / "bin")
+    shutil.copytree(ROOT / "bin", tmp_path / "checkout" / "bin", ignore=BYTECODE)
     tools = tmp_path / "tools"
     tools.mkdir()
     for name in ("sh", "dirname", "readlink", "cmp"):
@@ -249,7 +251,7 @@ def test_without_a_recent_python(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_a_stopped_first_run_leaves_no_process_and_the_next_one_starts_afresh(tmp_path: Path) -> None:
     """Stop it while pip waits for an index: first with ^C, which signals the process group, then with SIGTERM."""
-    shutil.copytree(ROOT / "bin", tmp_path / "bin")
+    shutil.copytree(ROOT / "bin", tmp_path / "bin", ignore=BYTECODE)
     (tmp_path / "requirements.lock").write_text("click==8.1.7 --hash=sha256:" + "0" * 64 + "\n")
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PIP_")}
     with socket.create_server(("127.0.0.1", 0)) as index:

@@ -37,7 +37,8 @@ def test_the_example_of_a_command(tmp_path: Path) -> None:
     section = (ROOT / "CONTRIBUTING.md").read_text().partition("## Adding a command")[2].partition("\n## ")[0]
     declaration, handler, rule, request = map(textwrap.dedent, re.findall(r"```\w+\n(.*?) *```", section, re.DOTALL))
     for name in ("fileserver", "raftnode", "statemachine", "tests"):
-        shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("*.xz"))
+        # Other tests may be writing bytecode, under a temporary name that is gone in a moment.
+        shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("*.xz", "*.pyc.*"))
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     source = tmp_path / "fileserver"
     (version,) = re.findall(r"since=(\d+)", declaration)

@@ -88,7 +88,10 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for line in (ROOT / ".dockerignore").read_text().splitlines():
         if line.startswith("!"):
             path = ROOT / line[1:]
-            (shutil.copytree if path.is_dir() else shutil.copy)(path, source / line[1:])
+            if path.is_dir():
+                shutil.copytree(path, source / line[1:], ignore=shutil.ignore_patterns("*.pyc.*"))  # Temporary files.
+            else:
+                shutil.copy(path, source / line[1:])
     run(sys.executable, "-m", "pip", "--quiet", "wheel", "--no-deps", "--wheel-dir", directory, source)
     return next(directory.iterdir())
 
