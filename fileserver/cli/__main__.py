@@ -18,6 +18,14 @@ from typing import Final
 
 from fileserver.host.programs import as_typed
 
+PROGRAMS: Final = {
+    "start_cluster": "Start a cluster on this machine.",
+    "fileserver": "Set up, run or repair one server.",
+    "fs": "Read and write files, and operate a cluster.",
+    "bench": "Measure the speed of a cluster.",
+    "simulate": "Test a simulated cluster with random faults.",
+    "torture": "Test a cluster of real processes with random faults.",
+}
 LAB: Final = frozenset({"bench", "simulate", "torture"})
 """Programs that test and measure the file server."""
 _TASKS: Final = frozenset({"init", "join", "check", "recover"})
@@ -26,8 +34,22 @@ _TASKS: Final = frozenset({"init", "join", "check", "recover"})
 
 def main() -> None:
     """Run the program that the first argument names."""
-    name = sys.argv.pop(1)
-    run(name, as_typed(f"bin/{name}"))
+    name = sys.argv.pop(1) if len(sys.argv) > 1 else ""
+    if name in PROGRAMS:
+        run(name, as_typed(f"bin/{name}"))
+    elif name in {"-h", "--help"}:
+        print(_usage())
+    else:
+        problem = f"there is no program {name!r}" if name else "name a program"
+        print(f"{_usage()}\n\nError: {problem}", file=sys.stderr)
+        sys.exit(2)
+
+
+def _usage() -> str:
+    programs = "".join(f"  {name:15}{purpose}\n" for name, purpose in PROGRAMS.items())
+    return (
+        f"Usage: python -m fileserver PROGRAM [ARGUMENT]...\n\nPrograms:\n{programs}\nEach program has its own --help."
+    )
 
 
 def run(name: str, typed_name: str) -> None:

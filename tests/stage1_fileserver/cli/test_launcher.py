@@ -1,5 +1,6 @@
 """Loading a program, and what happens if the user presses ^C meanwhile."""
 
+import re
 import signal
 import subprocess
 import sys
@@ -72,6 +73,27 @@ def test_installed_commands_are_loaded_in_the_same_way(monkeypatch: pytest.Monke
     assert [(module.rpartition(".")[2], called) for module, called in calls] == [
         (name.removeprefix("quintet-").replace("-", "_"), name) for name in project["scripts"]
     ]
+
+
+@pytest.mark.parametrize("module", ["fileserver", "fileserver.cli"])
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [(["--help"], ""), ([], "name a program"), (["common", "--help"], "there is no program 'common'")],
+)
+def test_the_usage_names_the_programs(module: str, arguments: list[str], error: str) -> None:
+    command = [sys.executable, "-m", module, *arguments]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=60)
+    usage, other = (done.stderr, done.stdout) if error else (done.stdout, done.stderr)
+    assert (done.returncode, other) == (2 if error else 0, "")
+    assert usage.startswith("Usage: python -m fileserver PROGRAM")
+    assert usage.endswith(f"Error: {error}\n" if error else "--help.\n")
+    scripts = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
+    assert re.findall(r"(?m)^  (\w+)", usage) == [target.rpartition(":")[2] for target in scripts.values()]
+
+
+def test_the_package_runs_a_program() -> None:
+    command = [sys.executable, "-m", "fileserver", "fs", "--version"]
+    assert subprocess.check_output(command, cwd=ROOT, text=True, timeout=60).startswith("quintet ")
 
 
 HELP_OF_EVERYTHING = """
