@@ -230,14 +230,22 @@ def temporary_directory() -> Iterator[Path]:
     owner = os.environ.get(namespaces.INSIDE_VARIABLE, os.getpid())
     with tempfile.TemporaryDirectory(prefix=f"{_PREFIX}{owner}-", ignore_cleanup_errors=True) as name:
         directory = Path(name)
+        _mark_of(directory).touch()
         (directory / "run").mkdir()
         yield directory
+
+
+def _mark_of(directory: Path) -> Path:
+    """Return the file that proves a directory to be temporary. It doesn't fit a copy that has another name."""
+    return directory / f"{directory.name}.temporary"
 
 
 def remove_leftovers() -> None:
     """Remove what killed runs have left in the directory for temporary files, and report it."""
     for directory in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*-*"):
         owner = directory.name.removeprefix(_PREFIX).partition("-")[0]
+        if not os.path.exists(_mark_of(directory)):
+            continue
         if not owner.isdigit() or Path("/proc", owner).exists() or directory.stat().st_uid != os.geteuid():
             continue
         pids = [file.read_text().strip() for file in directory.glob("run/disks/*/server-*/pid")]
