@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import fcntl
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -36,6 +37,8 @@ from fileserver.build import build_id, full_version
 
 COMPLETE = "complete"
 """The file with a release's version. It is written last, so that the next run replaces an interrupted release."""
+is_release_name = re.compile(r"\d+\.\d+\.\d+[\w.]*-[0-9a-f]{12}").fullmatch
+"""Recognises what `name_of_release` returns. Other programs use directories called ``releases`` too."""
 
 
 def main() -> int:
@@ -75,14 +78,17 @@ def install(prefix: Path, on_path: Path) -> None:
     """Make the release unless it exists, and switch all programs to it at once."""
     if ROOT.is_relative_to(prefix / "releases") or prefix == ROOT:
         raise BootstrapError(f"the checkout is in the way in {prefix}; move it, or name another --prefix")
+    current = prefix / "current"
+    if os.path.lexists(current) and not (current.is_symlink() and is_release_name(current.readlink().name)):
+        raise BootstrapError(f"{current} doesn't lead to a release of Quintet; move it away, or name another --prefix")
     python = choose_python()
     for each in (prefix / "releases", prefix / "bin", on_path):
         each.mkdir(parents=True, exist_ok=True)
         if not os.access(each, os.W_OK):
             raise PermissionError(0, "it isn't writable", each)
-    with (prefix / "lock").open("w") as lock:
+    with (prefix / "lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        release, current = prefix / "releases" / name_of_release(python), prefix / "current"
+        release = prefix / "releases" / name_of_release(python)
         previous = current.resolve()
         is_new = not (release / COMPLETE).exists()
         if is_new:
@@ -185,7 +191,8 @@ def remove_unused(releases: Path, kept: set[Path]) -> None:
             running.append(os.fsdecode(command_line.read_bytes()))
     for release in releases.iterdir():
         is_used = release in kept or any(each.startswith(f"{release}/") for each in running)
-        if not is_used and (release / "pyvenv.cfg").exists():
+        is_ours = is_release_name(release.name) and not release.is_symlink() and (release / "pyvenv.cfg").exists()
+        if is_ours and not is_used:
             (release / COMPLETE).unlink(missing_ok=True)
             shutil.rmtree(release)
 

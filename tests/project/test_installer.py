@@ -5,22 +5,47 @@ from pathlib import Path
 
 import pytest
 
-from bin._install import remove_unused
+from bin._install import name_of_release, remove_unused
+from bin._make_environment import this_python
 from tests.support.clusters import ROOT
 from tests.support.processes import Process
 
 
+def environments(directory: Path, *names: str) -> list[Path]:
+    for name in names:
+        (directory / name).mkdir()
+        (directory / name / "pyvenv.cfg").touch()
+    return [directory / name for name in names]
+
+
 def test_releases_stay_while_they_are_in_use(tmp_path: Path) -> None:
     """A server starts its gateway and imports modules long after its own start."""
-    for name in ("old", "old-but-running", "previous", "new"):
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "pyvenv.cfg").touch()
-    (tmp_path / "notes").mkdir()
-    command = [tmp_path / "old-but-running/bin/python", "-c", "echo; read -r line"]
+    _old, in_use, previous, new = environments(tmp_path, *(f"0.{minor}.0-0123456789ab" for minor in range(5, 9)))
+    command = [in_use / "bin/python", "-c", "echo; read -r line"]
     with Process(command, executable="sh", stdin=subprocess.PIPE, stdout=subprocess.PIPE) as running:
         running.stdout.readline()
-        remove_unused(tmp_path, {tmp_path / "previous", tmp_path / "new"})
-    assert {path.name for path in tmp_path.iterdir()} == {"old-but-running", "previous", "new", "notes"}
+        remove_unused(tmp_path, {previous, new})
+    assert {*tmp_path.iterdir()} == {in_use, previous, new}
+
+
+def test_only_releases_are_removed(tmp_path: Path) -> None:
+    _ours, *theirs = environments(
+        tmp_path, name_of_release(this_python()), "tools", "1.2.0", "0.5.0-0123456789ab.saved"
+    )
+    notes, link = tmp_path / "notes", tmp_path / "0.5.0-0123456789ab"
+    notes.mkdir()
+    link.symlink_to("tools")
+    remove_unused(tmp_path, set())
+    assert {*tmp_path.iterdir()} == {*theirs, notes, link}
+
+
+@pytest.mark.parametrize("make", [Path.touch, Path.mkdir, lambda path: path.symlink_to("releases/2026-05-01")])
+def test_the_prefix_of_another_program_is_refused(tmp_path: Path, make) -> None:
+    make(tmp_path / "current")
+    command = [ROOT / "bin/install", "--prefix", tmp_path, "--bin", tmp_path / "bin"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, [*tmp_path.iterdir()]) == (2, [tmp_path / "current"])
+    assert "current doesn't lead to a release of Quintet; move it away" in done.stderr
 
 
 @pytest.mark.parametrize(("prefix", "expected"), [("", "the path is empty"), ("file/opt", "Not a directory")])
