@@ -9,6 +9,7 @@ import sys
 import textwrap
 from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from fileserver.build import full_version
 from tests.course.gaps import GAPS, Gap
@@ -24,7 +25,7 @@ COPIED = (
     "tests",
     "LICENSE",
     "*.md",
-    "*.lock",
+    "requirements*.lock",
     "*.toml",
     "*.py",
 )
@@ -116,17 +117,18 @@ def write(directory: Path, solved: int = 0) -> None:
         inside = Path(folder).relative_to(ROOT)
         return [name for name in names if name.startswith((".", "__pycache__")) or str(inside / name) in LEFT_OUT]
 
-    draft = directory.with_name(f".{directory.name}.draft")
-    shutil.rmtree(draft, ignore_errors=True)
-    draft.mkdir(parents=True)
-    for path in (path for pattern in COPIED for path in ROOT.glob(pattern) if path.name[0] != "."):
-        if path.is_dir():
-            shutil.copytree(path, draft / path.name, ignore=ignored)
-        else:
-            shutil.copy(path, draft)
-    cut_gaps(draft, solved)
-    (draft / HANDOUT).write_text(handout(), encoding="utf-8")
-    draft.rename(directory)
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(prefix=".quintet-assignment-", dir=directory.parent) as temporary:
+        draft = Path(temporary, "draft")
+        draft.mkdir()
+        for path in (path for pattern in COPIED for path in ROOT.glob(pattern) if path.name[0] != "."):
+            if path.is_dir():
+                shutil.copytree(path, draft / path.name, ignore=ignored)
+            else:
+                shutil.copy(path, draft)
+        cut_gaps(draft, solved)
+        (draft / HANDOUT).write_text(handout(), encoding="utf-8")
+        draft.rename(directory)
 
 
 def main() -> None:

@@ -62,3 +62,11 @@ def test_a_used_directory_is_refused(tmp_path):
     command = [sys.executable, "-m", assignment.__name__, tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, "isn't empty" in done.stderr, [*tmp_path.iterdir()]) == (2, True, [tmp_path / "work"])
+
+
+def test_nothing_beside_the_copy_is_changed(tmp_path):
+    (tmp_path / ".copy.draft").mkdir()
+    (tmp_path / ".copy.draft/notes").touch()
+    assignment.write(tmp_path / "copy")
+    assert {path.name for path in tmp_path.iterdir()} == {".copy.draft", "copy"}
+    assert (tmp_path / ".copy.draft/notes").exists()
