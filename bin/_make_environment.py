@@ -1,12 +1,15 @@
-"""Make or repair the checkout's ``.venv``: ``python3 bin/_make_environment.py runtime|dev [<module> <argument>...]``.
+"""Make or repair the environment: ``python3 bin/_make_environment.py runtime|dev [<module> <argument>...]``.
 
 ``bin/_bootstrap`` calls this when the environment is missing or out of date. It needs only Python 3.11 and the standard
 library. Afterwards it replaces itself with the module, if one is named. The environment consists of
 
+* ``quintet-made``, which is written first and removed last. It proves that the directory may be changed or deleted;
 * the packages in ``requirements.lock`` or ``requirements-dev.lock``, installed by pip, which checks their hashes;
 * a ``.pth`` file that puts this checkout on the import path, so that its code needs no installation;
 * ``quintet-place`` and ``quintet-<kind>.lock``, by which ``bin/_bootstrap`` recognises a complete environment. They are
   written last, so the next run repairs an environment that was interrupted halfway.
+
+The environment is ``.venv``. If that belongs to somebody else, it stays untouched, and ``.venv-quintet`` is used.
 
 A lock on ``.venv.lock`` makes simultaneous first runs wait for the first one, which does the work for all. If it
 was a first run of ``bin/fs``, that also waits for a cluster, which may have been started together with it.
@@ -39,16 +42,13 @@ import sysconfig
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from types import FrameType
 from typing import IO, Any
 
 ROOT = Path(__file__).resolve().parent.parent
-ENVIRONMENT = ROOT / ".venv"
-PYTHON = ENVIRONMENT / "bin" / "python"
-PLACE = ENVIRONMENT / "quintet-place"
 LOCK_FILES = {"runtime": ROOT / "requirements.lock", "dev": ROOT / "requirements-dev.lock"}
 
 OLDEST = [3, 11]
@@ -56,6 +56,8 @@ NAMES = ("/usr/bin/python3", "/usr/local/bin/python3", "python3.14", "python3.13
 SPARE_BYTES = 4 * 1024 * 1024
 """With less free space, a disk is full: it had no room for the next file of a package."""
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+PIP_DESTINATIONS = ("PIP_PREFIX", "PIP_PYTHON", "PIP_ROOT", "PIP_TARGET", "PIP_USER")
+"""With these variables, pip would install into another environment."""
 
 
 class BootstrapError(Exception):
@@ -82,11 +84,13 @@ def main() -> int:
     try:
         with stoppable(), (ROOT / ".venv.lock").open("w") as lock:
             wait_for_turn(lock)
-            if not is_ready(kind):
-                make(kind)
+            environment = own_environment()
+            if not environment.is_ready(kind):
+                make(environment, kind)
         if module:
             just_installed = {"QUINTET_JUST_INSTALLED": "1"} if "fs" in module[:2] else {}
-            os.execve(PYTHON, [str(PYTHON), "-P", "-m", *module], clean_environment() | just_installed)
+            python = str(environment.python)
+            os.execve(python, [python, "-P", "-m", *module], clean_environment() | just_installed)
     except PermissionError as error:
         first = f"the owner of {ROOT} must create its .venv first, for example with {ROOT}/bin/fs --help"
         tell(f"{error.filename}: {error.strerror}; {first}")
@@ -114,27 +118,68 @@ def wait_for_turn(lock: IO[str]) -> None:
         fcntl.flock(lock, fcntl.LOCK_EX)
 
 
-def is_ready(kind: str) -> bool:
-    """Whether the environment is complete and up to date."""
-    return place_is_right() and same_contents(LOCK_FILES[kind], stamp(kind))
+class Environment:
+    """A directory for an environment, which may be missing or in any state."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.python = path / "bin" / "python"
+        self.mark = path / "quintet-made"
+        self.place = path / "quintet-place"
+
+    def is_foreign(self) -> bool:
+        """Whether something is there that belongs to somebody else. ``bin/_bootstrap`` applies the same rule.
+
+        Until 0.5.0, only ``quintet-place`` was written. uv leaves ``.lock`` in each environment that it manages. Such
+        an environment is given up, because uv replaces and removes packages, and would undo each repair.
+        """
+        if self.path.is_symlink() or os.path.exists(self.path / ".lock"):
+            return True
+        return self.path.exists() and not os.path.exists(self.mark) and not os.path.exists(self.place)
+
+    def is_ready(self, kind: str) -> bool:
+        """Whether the environment is complete and up to date."""
+        return self.place_is_right() and same_contents(LOCK_FILES[kind], self.stamp(kind))
+
+    def stamp(self, kind: str) -> Path:
+        """Return the path of the environment's copy of the lock file that it was made from."""
+        return self.path / f"quintet-{kind}.lock"
+
+    def place_is_right(self) -> bool:
+        """Whether the environment was made for this very directory, and still has the Python that it was made with."""
+        try:
+            return os.access(self.python, os.X_OK) and self.place.read_text() == self.place_text()
+        except FileNotFoundError:
+            return False
+
+    def place_text(self) -> str:
+        """Return the text of ``quintet-place``: the paths of the checkout and of the environment's Python."""
+        return f"{ROOT}\n{self.python.resolve()}\n"
+
+    def remove(self) -> None:
+        """Remove the environment if it is ours. The mark goes last, so that the next run can finish the removal."""
+        if self.is_foreign() or not self.path.exists():
+            return
+        self.mark.touch()
+        for path in {*self.path.iterdir()} - {self.mark}:
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+        self.mark.unlink()
+        self.path.rmdir()
 
 
-def stamp(kind: str) -> Path:
-    """Return the path of the environment's copy of the lock file that it was made from."""
-    return ENVIRONMENT / f"quintet-{kind}.lock"
+USUAL = Environment(ROOT / ".venv")
+ALTERNATIVE = Environment(ROOT / ".venv-quintet")
 
 
-def place_is_right() -> bool:
-    """Whether the environment was made for this very directory, and its Python is still the one it was made with."""
-    try:
-        return os.access(PYTHON, os.X_OK) and PLACE.read_text() == place()
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-
-
-def place() -> str:
-    """Return the text of ``quintet-place``: the paths of the checkout and of the environment's Python."""
-    return f"{ROOT}\n{PYTHON.resolve()}\n"
+def own_environment() -> Environment:
+    """Return the first environment that is ours, or doesn't exist yet."""
+    for environment in (USUAL, ALTERNATIVE):
+        if not environment.is_foreign():
+            return environment
+    raise BootstrapError(f"{USUAL.path} and {ALTERNATIVE.path} both belong to other tools; move one of them away")
 
 
 def same_contents(one: Path, other: Path) -> bool:
@@ -145,71 +190,77 @@ def same_contents(one: Path, other: Path) -> bool:
         return False
 
 
-def make(kind: str) -> None:
+def make(environment: Environment, kind: str) -> None:
     """Make the environment, or update it, whatever its state."""
     started_at = time.monotonic()
-    is_new = not place_is_right()
+    is_new = not environment.place_is_right()
     python = choose(this_python(), others()) if is_new else this_python()
-    tell(f"installing the dependencies into .venv, which takes about half a minute ({reason()}) ...")
+    name = environment.path.name
+    tell(f"installing the dependencies into {name}, which takes about half a minute ({reason(environment)}) ...")
     try:
         if is_new:
-            create_empty(python)
+            create_empty(environment, python)
+        environment.mark.touch()  # An environment of 0.5.0 has none yet.
         for each in LOCK_FILES:
-            stamp(each).unlink(missing_ok=True)
+            environment.stamp(each).unlink(missing_ok=True)
         # If pip is killed, it later mistakes half-installed packages for complete ones. So the next run starts afresh.
-        PLACE.unlink(missing_ok=True)
-        install(LOCK_FILES[kind], python)
+        environment.place.unlink(missing_ok=True)
+        install(environment, LOCK_FILES[kind], python)
     except BootstrapError:
         if is_new:
-            shutil.rmtree(ENVIRONMENT, ignore_errors=True)
+            with suppress(OSError):
+                environment.remove()
         else:
-            PLACE.write_text(place())  # pip wasn't killed, and has kept the old packages
+            environment.place.write_text(environment.place_text())  # pip wasn't killed, and has kept the old packages
         raise
     except Stopped:
         tell("stopped; the next start installs the dependencies again")
         raise
-    site_packages = next((ENVIRONMENT / "lib").glob("python3*/site-packages"))
+    site_packages = next(environment.path.glob("lib/python3*/site-packages"))
     (site_packages / "quintet-checkout.pth").write_text(f"{ROOT}\n")
-    PLACE.write_text(place())
+    environment.place.write_text(environment.place_text())
     for each in ("runtime", "dev") if kind == "dev" else ("runtime",):  # The dev lock file includes the other.
-        shutil.copyfile(LOCK_FILES[each], stamp(each))
+        shutil.copyfile(LOCK_FILES[each], environment.stamp(each))
     tell(f"the dependencies are installed, after {time.monotonic() - started_at:.0f} s")
 
 
-def reason() -> str:
+def reason(environment: Environment) -> str:
     """Return why the environment has to be made or updated."""
-    if not ENVIRONMENT.exists():
-        return "only once"
+    if not environment.path.exists():
+        return "only once" if environment is USUAL else "only once, because .venv belongs to another tool"
     try:
-        made_for, made_with = PLACE.read_text().splitlines()
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+        made_for, made_with = environment.place.read_text().splitlines()
+    except (FileNotFoundError, ValueError):
         return "again, because it is incomplete"
     if made_for != str(ROOT):
         return f"again, because the checkout was moved from {made_for}"
-    if not place_is_right():
+    if not environment.place_is_right():
         return f"again, because {made_with} was removed or replaced"
     return "because the required versions have changed"
 
 
-def create_empty(python: Python) -> None:
+def create_empty(environment: Environment, python: Python) -> None:
     """Create an empty environment, replacing the old one. It gets pip if this Python has ensurepip."""
     if lack := python.lack():
         raise BootstrapError(lack)
-    if ENVIRONMENT.is_symlink() or ENVIRONMENT.is_file():
-        ENVIRONMENT.unlink()
-    elif ENVIRONMENT.exists():
-        shutil.rmtree(ENVIRONMENT)
-    check([python.executable, "-m", "venv", *([] if python.has_ensurepip else ["--without-pip"]), str(ENVIRONMENT)])
+    executable = Path(python.executable)
+    if executable.parent.parent.resolve() == environment.path:  # The old environment is activated.
+        executable = executable.resolve()
+    environment.remove()
+    environment.path.mkdir()  # This fails if another tool has made the directory meanwhile.
+    environment.mark.touch()
+    check([str(executable), "-m", "venv", *([] if python.has_ensurepip else ["--without-pip"]), str(environment.path)])
 
 
-def install(lock_file: Path, python: Python) -> None:
+def install(environment: Environment, lock_file: Path, python: Python) -> None:
     """Install exactly the packages in the lock file, and check their hashes."""
     arguments = ["install", "--quiet", "--disable-pip-version-check", "--no-input"]
     arguments += ["--require-hashes", "--no-deps", "--requirement", str(lock_file)]
-    inside = next((ENVIRONMENT / "lib").glob("python3*/site-packages/pip"), None)
+    target = str(environment.python)
+    inside = next(environment.path.glob("lib/python3*/site-packages/pip"), None)
     # Without a pip inside, use that of this Python or of the one that the environment was made with.
-    outside = python.executable if python.has_pip else str(PYTHON.resolve())
-    pip = [str(PYTHON), "-m", "pip"] if inside else [outside, "-m", "pip", "--python", str(PYTHON)]
+    outside = python.executable if python.has_pip else str(environment.python.resolve())
+    pip = [target, "-m", "pip"] if inside else [outside, "-m", "pip", "--python", target]
     check([*pip, *arguments])
 
 
@@ -222,7 +273,9 @@ def check(command: list[str]) -> None:
     if problem := known_problem(output):
         raise BootstrapError(f"could not install the dependencies: {problem}")
     sys.stderr.write(output)
-    raise BootstrapError(f"could not make {ENVIRONMENT}: `{' '.join(command[:4])} ...` ended with {process.returncode}")
+    raise BootstrapError(
+        f"could not make the environment: `{' '.join(command[:4])} ...` ended with {process.returncode}"
+    )
 
 
 def known_problem(output: str) -> str | None:
@@ -252,7 +305,7 @@ def started(command: list[str], **options: Any) -> Iterator[subprocess.Popen[str
         process = subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
-            env=clean_environment(),
+            env={name: value for name, value in clean_environment().items() if name not in PIP_DESTINATIONS},
             text=True,
             errors="replace",
             start_new_session=True,

@@ -57,7 +57,9 @@ def _indented(text: str, start: int = 0) -> str:
 
 def _explain(item: pytest.Function, error: pytest.ExceptionInfo) -> str:
     """Say which rule is broken, and where that showed."""
-    ours = [each for each in error.traceback if ROOT in (up := Path(each.path).parents) and ROOT / ".venv" not in up]
+    ours = [
+        each for each in error.traceback if ROOT in Path(each.path).parents and "/site-packages/" not in str(each.path)
+    ]
     last = (ours or error.traceback)[-1]
     place = f"{os.path.relpath(last.path, ROOT)}:{last.lineno + 1}"
     if error.errisinstance(NotImplementedError):
