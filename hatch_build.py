@@ -7,18 +7,32 @@ The units of ``deploy/systemd`` go into the wheel too, for ``--service``.
 
 An editable installation (``pip install -e``) uses the source as it is. There ``fileserver/cli/__init__.py`` makes sure
 that the programs find this project's ``statemachine``.
+
+The dependency group ``dev``, which uv installs by default, also becomes the extra ``dev``. A group that named the extra
+instead would make ``pip install --group dev`` fetch whichever package is called ``quintet`` in the index.
 """
 
 from __future__ import annotations
 
 import re
+import tomllib
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 IMPORT = re.compile(r"^(\s*(?:from|import) )statemachine\b", re.MULTILINE)
+
+
+class GroupsAsExtras(MetadataHookInterface):
+    """Offers each dependency group as an extra."""
+
+    def update(self, metadata: dict[str, Any]) -> None:
+        """Fill in the dynamic field ``optional-dependencies``."""
+        settings = tomllib.loads(Path(self.root, "pyproject.toml").read_text("utf-8"))
+        metadata["optional-dependencies"] = settings["dependency-groups"]
 
 
 class PrivateStatemachine(BuildHookInterface):

@@ -11,15 +11,19 @@ import subprocess
 import sys
 import tarfile
 import tomllib
+import zipfile
+from importlib.metadata import PathDistribution
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 from tests.support.ports import reserve
 from tests.support.processes import Process
 
 pytestmark = pytest.mark.timeout(900)
 ROOT = Path(__file__).resolve().parents[2]
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROGRAM = Path(__file__).with_name("installed_program.py")
 TYPED_PROGRAM = Path(__file__).with_name("typed_program.py")
 NEWEST = "3.14"
@@ -113,6 +117,23 @@ def test_a_wheel_and_python_statemachine_work_together(wheel: Path, tmp_path: Pa
     run(environment / "bin" / "python", "-c", imports_the_other)
 
 
+def test_the_extra_dev_has_the_tools_of_the_dependency_group(wheel: Path) -> None:
+    (metadata,) = (each for each in zipfile.Path(wheel).iterdir() if each.name.endswith(".dist-info"))
+    extra = [each for each in map(Requirement, PathDistribution(metadata).requires) if each.marker]
+    assert {str(each.marker) for each in extra} == {'extra == "dev"'}
+    assert {each.name for each in extra} == {Requirement(each).name for each in SETTINGS["dependency-groups"]["dev"]}
+
+
+@pytest.mark.skipif(not shutil.which("uv"), reason="uv isn't installed")
+def test_uv_runs_the_tests_and_leaves_a_clone_clean(tmp_path: Path) -> None:
+    if not succeeds("git", "clone", ROOT, tmp_path):
+        pytest.skip("git can't clone this checkout")
+    tests = "tests/stage1_fileserver/cli/test_programs.py", "-k", "version"
+    assert " passed" in run("uv", "run", "--python", sys.executable, "pytest", *tests, cwd=tmp_path)
+    assert run("git", "status", "--porcelain", cwd=tmp_path) == ""
+    assert not (tmp_path / ".venv-quintet").exists(), "the tests need no second installation"
+
+
 def test_the_installer(tmp_path: Path) -> None:
     """bin/install installs the locked versions for everybody, can be repeated, and a failed upgrade changes nothing."""
     checkout, prefix, on_path = tmp_path / "checkout", tmp_path / "opt", tmp_path / "bin"
@@ -165,11 +186,11 @@ def test_a_git_url_and_an_editable_installation(tmp_path: Path) -> None:
 @pytest.fixture(scope="module")
 def lowest(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """An environment with the lowest versions that ``pyproject.toml`` allows."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    tools = [each for each in project["optional-dependencies"]["dev"] if each.startswith(("hypothesis", "pytest"))]
+    tools = [each for each in SETTINGS["dependency-groups"]["dev"] if each.startswith(("hypothesis", "pytest"))]
     environment = tmp_path_factory.mktemp("lowest")
     run(sys.executable, "-m", "venv", "--without-pip", environment)
-    pip(environment, "install", wheel, *(each.replace(">=", "==") for each in project["dependencies"] + tools))
+    wanted = SETTINGS["project"]["dependencies"] + tools
+    pip(environment, "install", wheel, *(each.replace(">=", "==") for each in wanted))
     return environment
 
 
