@@ -32,7 +32,7 @@ from fileserver.model.commands import BeginImport, EndImport, ImportFile, Import
 from fileserver.model.files import File, Name, fold_origin
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import VERSION_4
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
@@ -41,7 +41,6 @@ ONLY_FILES: Final = "restore --only can still bring back its files"
 _ATTEMPTS: Final = 3
 """How often to send a file that is too large to be held in memory."""
 _COUNT_SECONDS: Final = 2.0
-_UPGRADE_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.1
 
 _Filter: TypeAlias = Callable[[Name, File], bool]
@@ -52,7 +51,7 @@ class NotEmpty(Exception):
 
 
 class ClusterTooOld(Exception):
-    """The cluster can't store a part of the backup until all servers run this release. The message names it."""
+    """The cluster uses a version from before the previous release, which can't store all of a backup."""
 
 
 @attrs.define
@@ -98,7 +97,6 @@ class Backup:
     """The files that it lacks, because their content was lost when it was made. They aren't counted in `files`."""
     lost_versions: tuple[Name, ...] = ()
     """The kept versions that it lacks for the same reason, named as in a dump."""
-    has_lost_origins: bool = False
     disabled_rules: tuple[tuple[Name, str], ...] = ()
     """The bucket and id of each lifecycle rule that the restore has disabled, because its date has passed."""
     missing_files: int = 0
@@ -145,7 +143,7 @@ def restore(client: Client, place: Place, progress: Progress) -> Backup:
 
     Raises:
         BadBackup: it is damaged or isn't a backup.
-        ClusterTooOld: the backup needs a higher cluster version.
+        ClusterTooOld: the cluster has to be upgraded first.
         NotEmpty: the cluster isn't new, or was changed in the meantime.
     """
     with opened(place) as source:
@@ -155,14 +153,8 @@ def restore(client: Client, place: Place, progress: Progress) -> Backup:
 def _restore(client: Client, source: Source, progress: Progress) -> Backup:
     backup, read = _check(source), source.dump
     settings = backup.settings
-    wants_upgrade = backup.has_origins or settings.rule_set or settings.rows or settings.has_new_users
-    is_upgraded = bool(wants_upgrade) and _is_upgraded(client)
-    if settings.has_new_users and not is_upgraded:
-        raise ClusterTooOld("secret keys or users for backups")
-    if backup.has_origins and not is_upgraded:
-        if backup.settings.rule_set:
-            raise ClusterTooOld("rules")
-        backup = attrs.evolve(backup, has_lost_origins=True)  # After a disaster, they aren't worth waiting for.
+    if backup.has_origins or settings.rule_set or settings.rows or settings.has_new_users:
+        _require_upgraded(status_of(client))
     orphans = [*_orphans(source.outline(), backup.lost_versions)] if backup.lost_versions else []
     backup.tally.kept_versions -= len(orphans)
     name = backup.checksum.encode()
@@ -175,24 +167,20 @@ def _restore(client: Client, source: Source, progress: Progress) -> Backup:
                 run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
         for is_wanted in _passes(backup, {*orphans}):
-            _send_files(Sender(client, progress), read, partial(_imports, is_upgraded=is_upgraded, is_wanted=is_wanted))
+            _send_files(Sender(client, progress), read, partial(_imports, is_wanted=is_wanted))
         files, versions = _missing(client, backup.tally)
         backup = _without_passed_dates(backup, time.time_ns() // 1000)
-        _end(client, name, _with_jump(backup, resumed_at, is_upgraded=is_upgraded))
+        _end(client, name, _with_jump(backup, resumed_at))
     except (NoSuchFileError, VersionError) as error:
         raise NotEmpty from error
     lost_versions = *backup.lost_versions, *orphans
     return attrs.evolve(backup, lost_versions=lost_versions, missing_files=files, missing_versions=versions)
 
 
-def _is_upgraded(client: Client) -> bool:
-    """Return whether the cluster has version 4. That of a new cluster rises shortly after its start, so wait."""
-    deadline = time.monotonic() + _UPGRADE_SECONDS
-    while (status := status_of(client)).get("cluster_version", 1) < VERSION_4:
-        if status.get("supported_version", 1) < VERSION_4 or time.monotonic() > deadline:
-            return False
-        time.sleep(_POLL_SECONDS)
-    return True
+def _require_upgraded(status: Mapping[str, Any]) -> None:
+    """Raise ClusterTooOld. A server of this release passes, since it holds changes back until the version has risen."""
+    if status.get("supported_version", 1) < SUPPORTED_VERSION and status.get("cluster_version", 1) < PREVIOUS_VERSION:
+        raise ClusterTooOld
 
 
 def _without_passed_dates(backup: Backup, now_us: int) -> Backup:
@@ -242,11 +230,11 @@ def _missing(client: Client, tally: Tally) -> tuple[int, int]:
     return missing
 
 
-def _with_jump(backup: Backup, resumed_at: int, *, is_upgraded: bool) -> ClusterSettings:
+def _with_jump(backup: Backup, resumed_at: int) -> ClusterSettings:
     """Return the settings with the versions that the restore skips, so that none of them passes for an instant."""
     rule_set = backup.settings.rule_set
     gaps = [*rule_set.rule_gaps, skipped_between(backup.version, resumed_at)]
-    if not rule_set.rules or not is_upgraded:
+    if not rule_set.rules:
         gaps = [(prefix, gap) for prefix, gap in gaps if prefix != SKIPPED]
     return attrs.evolve(backup.settings, rule_set=attrs.evolve(rule_set, rule_gaps=gaps))
 
@@ -275,14 +263,14 @@ def _send_files(sender: Sender, read: Callable[[], Dump], imports: Callable[[Dum
                 raise
 
 
-def _imports(dump: Dump, *, is_upgraded: bool, is_wanted: _Filter) -> Iterator[Change]:
-    """Return the commands that load a dump, with as much as the cluster version can store."""
+def _imports(dump: Dump, *, is_wanted: _Filter) -> Iterator[Change]:
+    """Return the commands that load a dump."""
 
     def command(name: Name, file: File) -> Change:
         name, _, details = name.partition(SEPARATOR)
-        attributes = fold_origin(file.attributes, file.origin if is_upgraded else ())
+        attributes = fold_origin(file.attributes, file.origin)
         if details:
-            details = UNBROKEN + details if is_upgraded else details
+            details = UNBROKEN + details
             return ImportVersion(name, file.content, file.version, details, attributes, file.modified_us), file.size
         return ImportFile(name, file.content, file.version, file.exptime(0), attributes, file.modified_us), file.size
 

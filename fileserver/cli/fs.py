@@ -340,7 +340,7 @@ def status(context: click.Context, as_json: bool, with_disk: bool) -> None:
     if as_json:
         with connected(context) as client:
             found = client.status()
-            print(json.dumps(disk_table.with_directory(client, found, timeout) if with_disk else found, indent=1))
+            print(json.dumps(disk_table.with_directory(client, timeout) if with_disk else found, indent=1))
         return
     from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
 

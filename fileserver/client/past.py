@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Protocol
 
 from fileserver.client.arguments import DateOfAge, When, check_when
 from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in
-from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError, UnknownPastError
+from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, UnknownPastError
 from fileserver.client.results import Instant
 from fileserver.model.answers import FoundInstant, Status
 from fileserver.model.commands import SetRule
@@ -74,9 +74,9 @@ async def _own_skew(session: Caller) -> timedelta:
     from fileserver.model.skew import TOLERANCE_US  # noqa: PLC0415 - few programs need it
 
     before = datetime.now(UTC)
-    text = expect(Status, await session.call(GetStatus())).values.get("date")  # Release 0.4.0 has none.
+    text = expect(Status, await session.call(GetStatus())).values["date"]
     after, tolerance = datetime.now(UTC), timedelta(microseconds=TOLERANCE_US)
-    date = datetime.fromisoformat(text) if isinstance(text, str) else after
+    date = datetime.fromisoformat(str(text))
     return timedelta() if before - tolerance <= date <= after + tolerance else after - date
 
 
@@ -90,8 +90,8 @@ async def _ask(session: Caller, name: Name, when: int | datetime, *, is_prefix: 
 
 
 async def _ask_partly(session: Caller, prefix: Name, when: int | datetime) -> Instant | None:
-    """Return None if no part is known, or the server is of release 0.4.0 and can't tell."""
-    with suppress(BadRequestError, GoneError):
+    """Return None if no part is known."""
+    with suppress(GoneError):
         return await _ask(session, prefix, when, is_prefix=True, partly=True)
     return None
 
@@ -102,9 +102,7 @@ async def list_known(session: Caller, query: ListFiles, version: int) -> list[tu
         try:
             return files_in(await session.call(replace(query, at=version, with_details=True)))
         except GoneError:
-            with suppress(BadRequestError):  # Release 0.4.0 lists all or nothing.
-                return files_in(await session.call(replace(query, at=Partly(version), with_details=True)))
-            raise
+            return files_in(await session.call(replace(query, at=Partly(version), with_details=True)))
 
 
 async def check_known(

@@ -16,7 +16,7 @@ from fileserver.client.chosen_secrets import check_secret
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError, DeniedError
+from fileserver.client.errors import BadRequestError
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers, users
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
@@ -71,13 +71,7 @@ class AsyncUsers:
         return [*map(_user, (await self._list()).users)]
 
     async def _list(self) -> answers.Users:
-        try:
-            answer = await self._session.call(ListUsers(is_complete=True))
-        except DeniedError:
-            raise
-        except BadRequestError:  # Release 0.4.0 finds one field too many.
-            answer = await self._session.call(ListUsers())
-        return expect(answers.Users, answer)
+        return expect(answers.Users, await self._session.call(ListUsers(is_complete=True)))
 
     async def public(self) -> Sequence[tuple[str, bytes]]:
         """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""

@@ -153,7 +153,7 @@ class ClusterConfig:
             **({} if self.new_cluster else {"new_cluster": False}),  # Release 0.2.0 refuses the key.
             **({} if self.content_memory_bytes is None else {"content_memory_bytes": self.content_memory_bytes}),
             **({} if (age := self.backup_age_max_seconds) == BACKUP_AGE_MAX_SECONDS else {"backup_age_max": age}),
-            **({"metric_names": True} if self.metric_names else {}),  # Release 0.4.0 refuses the key.
+            **({"metric_names": True} if self.metric_names else {}),
             **({"access_log": True} if self.access_log else {}),
             **({} if self.slow_request_us == SLOW_REQUEST_US else {"slow_request": self.slow_request_us / 1_000_000}),
             **({} if self.log_file_bytes == LOG_FILE_BYTES else {"log_file_bytes": self.log_file_bytes}),

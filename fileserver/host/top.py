@@ -14,11 +14,6 @@ RATES: Final = ("requests_per_second", "bytes_per_second", "refusals_per_second"
 _COUNTS: Final = ("connections", "watches", "mounts")
 
 
-def why_not_asked(status: Mapping[str, Any]) -> str | None:
-    """Return why a server with this status doesn't know ``top``, if so."""
-    return None if "problems" in status else f"release {status.get('release', 'before 0.4.0')} doesn't count clients"
-
-
 def combine(answers: Mapping[int, Mapping[str, Any] | str]) -> Fields:
     """Return ``clients``, ``folders``, ``locks`` and ``missing``, given each server's answer or why it has none."""
     reports = {server_id: each for server_id, each in answers.items() if not isinstance(each, str)}

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
 
 import attrs
 
-from fileserver.model.contents import Content, bytes_of, size_of
+from fileserver.model.contents import Content, size_of
 from fileserver.model.errors import Error
-from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name, unfold_origin
-from fileserver.model.users import Author, has_new_settings
+from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name
+from fileserver.model.users import Author
 from fileserver.model.values import value
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 
@@ -909,19 +909,7 @@ class Proposal:
     def is_too_new_for(self, cluster_version: int) -> bool:
         """Return whether a cluster may still have servers of the previous release, which can't execute this."""
         return cluster_version < SUPPORTED_VERSION and any(
-            DECLARATIONS[type(each)].since > PREVIOUS_VERSION
-            or (isinstance(each, ImportFile | ImportVersion) and unfold_origin(each.attributes)[1])
-            for each in self.commands
-        )
-
-    def needs_upgrade_from(self, cluster_version: int) -> bool:
-        """Return whether this is too new, or has settings that the store refuses as unknown until the upgrade.
-
-        The log can hold such settings, since a server of the previous release proposes them without looking.
-        """
-        return cluster_version < SUPPORTED_VERSION and (
-            self.is_too_new_for(cluster_version)
-            or any(isinstance(each, SetUser) and has_new_settings(bytes_of(each.content)) for each in self.commands)
+            DECLARATIONS[type(each)].since > PREVIOUS_VERSION for each in self.commands
         )
 
 

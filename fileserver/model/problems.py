@@ -2,7 +2,7 @@
 
 A server puts this list into its status. ``bin/fs status`` and ``health``, ``/health``, the metrics, the alerts and the
 page all show it from there. Each problem follows from the rest of the status, so it ends with its cause, and
-``bin/fs`` can work out the list for a server of release 0.4.0, which sends none.
+``bin/fs`` can work out the list for a server that is too old to send one.
 """
 
 from __future__ import annotations

@@ -31,9 +31,9 @@ class ReadRange:
     with_details: bool = False
     """Whether the answer has the date and the attributes."""
     with_identity: bool = False
-    """Whether it also has the identity, which servers before release 0.4.0 can't be asked for."""
+    """Whether it also has the identity."""
     with_flags: bool = False
-    """Whether the attributes include memcached's flags. This needs a `version`, and a server of release 0.5.0."""
+    """Whether the attributes include memcached's flags. This needs a `version`."""
 
 
 @value
@@ -272,7 +272,7 @@ class Dump:
     with_kept: bool = False
     """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.tables.kept.dump_view`)."""
     with_origins: bool = False
-    """Whether to include identities and the dates of renames, which happens from cluster version 4 on."""
+    """Whether to include identities and the dates of renames."""
     with_keys: bool = False
     """Whether the users have their secret keys for S3."""
     known: bytes | None = None

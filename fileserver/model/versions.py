@@ -19,6 +19,7 @@ version  what is new
          `CheckTags`; `AddKey`; batches have puts in columns, and the history has them in rows of plain writes;
          files have identities; `CheckIdentity`; `SetAttributes`; leases and locks
 4        the commands that are declared with it, and whatever asks for `VERSION_4`
+5        the commands that are declared with it, and whatever asks for `VERSION_5`
 =======  ==========================================================================================================
 """
 
@@ -26,13 +27,14 @@ from __future__ import annotations
 
 from typing import Final
 
-FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0"}
+FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0"}
 """The first release that supports each version."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 PREVIOUS_VERSION: Final = SUPPORTED_VERSION - 1
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
-VERSION_4: Final = 4
+VERSION_5: Final = 5
+"""The open version: no release has it yet, so it is the only one whose behaviour may change."""
 
 # For replaying the logs of older releases with the results that they had.
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
@@ -49,3 +51,4 @@ EDITS_SINCE: Final = 3
 STAGING_DEADLINES_SINCE: Final = 3
 UNUSED_BYTES_COUNT_SINCE: Final = 3
 """Quotas count whole blobs, also if a file or an upload has only a range of one."""
+VERSION_4: Final = 4

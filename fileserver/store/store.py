@@ -36,24 +36,20 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.commands import Cas, Proposal, Result, Write
+from fileserver.model.commands import Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.files import (
-    ATTRIBUTES_BYTES_MAX,
     DATE_US_MAX,
     File,
     Name,
     as_file,
-    attributes_bytes,
     deadline_after,
     size_in,
 )
-from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet, skipped_between
-from fileserver.model.values import replace
 from fileserver.model.versions import (
     BLOBS_SINCE,
     REAL_FILES_SINCE,
@@ -257,11 +253,6 @@ class Store(State):
                 quotas.add_unused(name, size)
 
     @property
-    def can_seal(self) -> bool:
-        """Whether all servers know the commands that seal and unseal content of medium size."""
-        return self.cluster_version >= VERSION_4
-
-    @property
     def is_migrating(self) -> bool:
         """Whether the large files from before an upgrade are being sealed."""
         return self._migration is not None
@@ -295,19 +286,6 @@ class Store(State):
             self.locks.remove_lease(lease)
 
     # Reads
-
-    def keep_access(self, proposal: Proposal) -> None:
-        """Have a proposal keep the owners and modes of the files that it overwrites.
-
-        During an upgrade the log can't say that, so a final write takes them from the file as this server has it now.
-        """
-        if self.cluster_version >= VERSION_4:
-            proposal.keeps_access = True
-        elif proposal.commands and isinstance(write := proposal.commands[-1], Write | Cas):
-            old = self.table.get(write.name)
-            attributes = after_overwrite(write.name, old.attributes if old else (), write.attributes)
-            if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
-                proposal.commands = *proposal.commands[:-1], replace(write, attributes=attributes)
 
     def lookup(self, name: Name) -> File | None:
         """Return a file, or None if it doesn't exist. Its deadline is later than `clock_us`."""

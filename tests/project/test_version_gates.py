@@ -30,6 +30,7 @@ def test_few_files_ask_about_versions() -> None:
 
 
 def test_only_the_store_knows_older_versions() -> None:
-    old = [name for name, it in vars(versions).items() if name.endswith("_SINCE") and it <= versions.PREVIOUS_VERSION]
+    gates = {name: it for name, it in vars(versions).items() if re.fullmatch(r"\w+_SINCE|VERSION_\d+", name)}
+    old = [name for name, it in gates.items() if it <= versions.PREVIOUS_VERSION]
     knowing = {path for path, source in SOURCES.items() if any(name in source for name in old)}
     assert {path for path in knowing if not path.startswith("fileserver/store/")} == {"fileserver/model/versions.py"}

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 import trio
 
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from tests.support.aged_cluster import AgedCluster
 from tests.support.client_kinds import KINDS
 from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster
@@ -20,7 +21,7 @@ from tests.support.effort import effort
 from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
 _FIGURE = "figure"
-RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439", "0.4.0": "aa5ff649"}
+RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439", "0.4.0": "aa5ff649", "0.5.0": "2135a4dd"}
 """The commit of each."""
 
 
@@ -93,7 +94,7 @@ async def five(lasting_cluster: Cluster) -> AsyncIterator[Cluster]:
 
 
 @pytest.fixture(scope="session")
-def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def release_0_2(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.2.0, which knows no cluster version and skips batches that it can't read."""
     return _checkout_of(RELEASES["0.2.0"], tmp_path_factory)
 
@@ -110,11 +111,23 @@ def release_0_4(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return _checkout_of(RELEASES["0.4.0"], tmp_path_factory)
 
 
+@pytest.fixture(scope="session")
+def release_0_5(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.5.0, which has cluster version 4."""
+    return _checkout_of(RELEASES["0.5.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def previous_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with the only release that can share a cluster with this one."""
+    return _checkout_of(RELEASES[FIRST_RELEASES[PREVIOUS_VERSION]], tmp_path_factory)
+
+
 @pytest.fixture(scope="module")
-def lasting_aged_cluster(tmp_path_factory: pytest.TempPathFactory, release_0_4: Path) -> Iterator[AgedCluster]:
+def lasting_aged_cluster(tmp_path_factory: pytest.TempPathFactory, previous_release: Path) -> Iterator[AgedCluster]:
     cluster = AgedCluster(tmp_path_factory.mktemp("aged"))
     try:
-        trio.run(cluster.age, release_0_4)
+        trio.run(cluster.age, previous_release)
         yield cluster
     finally:
         cluster.close()
@@ -138,7 +151,10 @@ def _checkout_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
         ["git", "-C", ROOT, "archive", commit, *packages], capture_output=True, check=False, timeout=60
     )
     if archive.returncode != 0:
-        pytest.skip(f"this checkout doesn't have the commit {commit}: {archive.stderr.decode().strip()}")
+        give_up = pytest.fail if os.environ.get("CI") else pytest.skip
+        give_up(
+            f"this checkout lacks the commit {commit}; run git fetch --unshallow: {archive.stderr.decode().strip()}"
+        )
     folder = tmp_path_factory.mktemp("previous")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True, timeout=60)
     with suppress(OSError):  # Another worker was first.

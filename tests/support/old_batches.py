@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, Command, Proposal, content_in
 from fileserver.model.contents import bytes_of, loaded_pieces, size_of
-from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
+from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, unfold_origin, with_flags
 from fileserver.store.formats import batches
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block
@@ -31,13 +31,15 @@ from fileserver.store.formats.released.legacy import (
 
 def needed_version(proposal: Proposal) -> int:
     """Return the lowest cluster version whose logs can have a proposal."""
-    needed = 4 if proposal.is_too_new_for(3) else 1
+    needed = 1
     for each in proposal.commands:
         attributes = getattr(each, "attributes", ())
         is_new = attributes and (proposal.is_transaction or proposal.once is not None or with_flags(0, attributes))
         is_long = len(c.name_in(each)) > 250 and type(each) is not c.SetQuota
         if is_new or is_long or getattr(each, "modified_us", 0):
             needed = max(needed, 2)
+        if isinstance(each, c.ImportFile | c.ImportVersion) and unfold_origin(attributes)[1]:
+            needed = max(needed, 4)
         needed = max(needed, c.DECLARATIONS[type(each)].since)
     return needed
 

@@ -6,13 +6,12 @@ from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from typing import Final
 
-from fileserver.client import BadRequestError, Client, ClientError, GoneError, NoSuchFileError
+from fileserver.client import Client, ClientError, GoneError, NoSuchFileError
 from fileserver.client.session import expect, files_in, run
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
 from fileserver.model.queries import ListFiles, ReadRange
-from fileserver.model.values import replace
 
 BLOCK_BYTES: Final = 64 * 1024
 """Larger files are compared and patched in blocks of this size. Others are sent whole."""
@@ -24,10 +23,7 @@ def fetch(client: Client, versions: Iterable[tuple[Name, int | None]], length: i
     queries = [
         ReadRange(name, 0, length, version, with_details=True, with_flags=bool(version)) for name, version in versions
     ]
-    try:
-        replies = run(client.session.ask_all(queries))
-    except BadRequestError:  # Release 0.4.0 finds one field too many.
-        replies = run(client.session.ask_all([replace(query, with_flags=False) for query in queries]))
+    replies = run(client.session.ask_all(queries))
     files = {}
     for query, reply in zip(queries, replies, strict=True):
         if isinstance(reply, NoSuchFileError | GoneError):

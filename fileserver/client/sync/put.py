@@ -245,8 +245,6 @@ class Put:
             # A trip over a USB stick mustn't make a private file public.
             mode = mode if remote.permissions is None else stat.S_IFMT(mode) | remote.permissions
         attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()
-        if remote and not transfer.client.keeps_access:  # Servers of release 0.4.0 leave this to the client.
-            attributes.update(remote.owner)
         await transfer.client.write(name_of(remote_path), content, attributes=attributes)
 
     async def _delete(self, path: bytes, _: Meter) -> None:

@@ -20,20 +20,18 @@ from fileserver.client.sync.paths import is_directory
 from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.answers import Details
 from fileserver.model.commands import Check, Proposal
-from fileserver.model.files import MTIME_ATTRIBUTE, Attributes, File, Name
+from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.metadata import (
     MODE_ATTRIBUTE,
     SPECIAL_KINDS,
     exact_mode_in,
     mode_in,
-    owner_in,
     parse_mtime,
     permissions_of,
 )
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles
-from fileserver.model.versions import VERSION_4
 from fileserver.protocol.fields import NOBODY
 from fileserver.protocol.requests import Introduce
 
@@ -53,7 +51,6 @@ class RemoteFile(NamedTuple):
     checksum: Checksum | None
     implies_directories: bool = False
     """Whether it is from a ``put`` that stores unusual modes of directories. Only that writes a leading zero."""
-    owner: Attributes = ()
     special_kind: str | None = None
     """One of the `SPECIAL_KINDS`."""
     strongest_checksum: Checksum | None = None
@@ -65,8 +62,6 @@ class RemoteFile(NamedTuple):
 class Remote(Operations):
     """A client with the listings and watches that transfers need."""
 
-    keeps_access = False
-    """Whether the store keeps the owners of the files that this client overwrites."""
     has_damage = False
     """Whether a server has found damaged content, and hasn't been able to repair it."""
     shown_instant: Instant | None = None
@@ -90,10 +85,8 @@ class Remote(Operations):
 
     async def prepare_writes(self) -> None:
         """Have files keep their owners, and use the leader, so that no other server has to forward the content."""
-        self.session.servers.prefer_leader(status := await self.status())
-        self.keeps_access = status.get("cluster_version", 1) >= VERSION_4
-        if self.keeps_access:
-            self.session.servers.greeting = [Introduce(self.session.name or NOBODY, keeps_access=True)]
+        self.session.servers.prefer_leader(await self.status())
+        self.session.servers.greeting = [Introduce(self.session.name or NOBODY, keeps_access=True)]
         await self.close()
         await self.check_status()
 
@@ -192,7 +185,6 @@ def _described(name: Name, file: File) -> RemoteFile:
         is_link,
         checksum,
         implies_directories,
-        owner_in(file.attributes),
         None if file.size else SPECIAL_KINDS.get(stat.S_IFMT(exact_mode_in(attributes))),
         checksum_in(attributes, prefers_hash=True),
         bool(file.deadline_us),

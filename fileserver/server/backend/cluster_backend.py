@@ -96,7 +96,7 @@ class ClusterBackend:
         self._applied_index_at_start: Final = node.replica.applied_index
         self._clock: Final = RequestClock(node, runtime.now_us, config.request_timeout_us)
         self.date: Final = ClusterDate(store, wall_us, runtime.now_us, self.clock_us)
-        self.date_exchange: Final = DateExchange(self.date, store, node, runtime)
+        self.date_exchange: Final = DateExchange(self.date, node, runtime)
         self._changes: Final = new_changes(
             node, store, self._clock, self.answer_times, self.date_exchange.batch_date_us, self._check_memory
         )

@@ -8,9 +8,7 @@ import attrs
 
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.skew import describe_skew
-from fileserver.model.versions import VERSION_4
 from fileserver.server.resources.cluster_date import ClusterDate
-from fileserver.store.store import Store
 from raftnode.network.date_report import DateReport
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say
@@ -23,7 +21,6 @@ class DateExchange:
     """Keeps a `ClusterDate` up to date."""
 
     _date: ClusterDate
-    _store: Store
     _node: Node
     _runtime: Runtime
     _session: int = attrs.field(default=0, init=False)
@@ -31,27 +28,19 @@ class DateExchange:
     def __attrs_post_init__(self) -> None:
         self._node.on_date_report = self._receive
         # Reporting at once lets servers know the date by the time that they have elected a leader.
-        self._node.on_connected = lambda server_id: self._send(server_id, self.update())
+        self._node.on_connected = self._report_to
 
     def batch_date_us(self) -> int:
         """Return the date for a batch, or 0 if it isn't known. The store then goes on from the last date."""
         if (session := self._node.submissions.session) != self._session:
             self._session = session
             self.update()  # A server with a session has applied the log, which rules out earlier dates.
-        is_known = self._date.is_known or not self._all_report
-        return self._date.read_us() if session and is_known else 0
+        return self._date.read_us() if session and self._date.is_known else 0
 
     def update(self) -> DateReport:
         """Compare the clocks now."""
         raft = self._node.raft
-        return self._date.update(
-            raft.server_id, raft.configuration.electors, raft.leader_id, all_report=self._all_report
-        )
-
-    @property
-    def _all_report(self) -> bool:
-        """Whether no member can run release 0.4.0, which sends no reports."""
-        return self._store.cluster_version >= VERSION_4
+        return self._date.update(raft.server_id, raft.configuration.electors, raft.leader_id)
 
     async def run(self, say: Say) -> None:
         """Ask for the reports that are needed, until cancelled."""
@@ -61,7 +50,7 @@ class DateExchange:
             own = self.update()
             for server_id in sorted(raft.configuration.members - {raft.server_id}):
                 if self._date.needs_report(server_id):
-                    self._send(server_id, DateReport(own.own_us, own.agreed_us, wants_answer=True))
+                    self._node.send(server_id, DateReport(own.own_us, own.agreed_us, wants_answer=True))
             why = describe_skew(self._date.skew_us() / MICROSECONDS)
             if why and not was_wrong:
                 say("clock skew", why=f"this server's clock is {why}: check the machine's time synchronization")
@@ -69,12 +58,11 @@ class DateExchange:
                 say("this server's clock agrees with the cluster's date again")
             was_wrong = bool(why)
 
-    def _send(self, server_id: int, report: DateReport) -> None:
-        if (self._node.supported_version(server_id) or 0) >= VERSION_4:
-            self._node.send(server_id, report)
+    def _report_to(self, server_id: int) -> None:
+        self._node.send(server_id, self.update())
 
     def _receive(self, server_id: int, report: DateReport) -> None:
         self._date.hear(server_id, report)
         own = self.update()
         if report.wants_answer:
-            self._send(server_id, own)
+            self._node.send(server_id, own)

@@ -64,7 +64,7 @@ def upgrade_needed(node: Node, proposal: Proposal) -> Invalid | NotApplied | Non
 
     Clients give up after `Invalid`, so a server that may have missed the upgrade sends them on with `NotApplied`.
     """
-    if not proposal.needs_upgrade_from(node.replica.version.number):
+    if not proposal.is_too_new_for(node.replica.version.number):
         return None
     raft = node.raft
     old = [each for each in raft.configuration.members if (node.supported_version(each) or 0) < SUPPORTED_VERSION]

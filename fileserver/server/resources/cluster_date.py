@@ -135,14 +135,7 @@ class ClusterDate:
         heard = self._heard.get(server_id)
         return self._has_doubts or heard is None or self._now_us() >= heard.refresh_us(self._offset_us)
 
-    def update(
-        self,
-        server_id: int = 1,
-        voters: Collection[int] = (1,),
-        leader_id: int | None = None,
-        *,
-        all_report: bool = True,
-    ) -> DateReport:
+    def update(self, server_id: int = 1, voters: Collection[int] = (1,), leader_id: int | None = None) -> DateReport:
         """Compare the clocks, and return the report for the others. The defaults are for a standalone server."""
         now_us = self._now_us()
         wall_us = self._wall_us() - now_us
@@ -161,13 +154,9 @@ class ClusterDate:
             self._choose(agreed_us, now_us)
         elif (leader := heard.get(leader_id or 0)) and leader.report.agreed_us:
             self._choose(leader.report.agreed_us - leader.at_us, now_us)
-        elif not all_report:  # A majority of reports may never arrive.
-            self._choose(own_us, now_us)
-            self.is_known = False
         is_behind_log = self._chosen_us < logged_us - TOLERANCE_US
         self._offset_us = logged_us if is_behind_log and is_young else self._chosen_us
-        # Release 0.4.0, which doesn't report, couldn't read a batch with a doubtful date either.
-        self._is_guess = all_report and not _agree(self._chosen_us, self._certain_us)
+        self._is_guess = not _agree(self._chosen_us, self._certain_us)
         self._has_doubts = is_behind_log or not _agree(wall_us, agreed_us)
         return DateReport(_valid(now_us + own_us), 0 if agreed_us is None else _valid(now_us + self._offset_us))
 

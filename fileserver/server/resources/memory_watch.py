@@ -175,6 +175,6 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
         return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
     overhead_bytes += store.sealer.table.count * BLOB_BYTES
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
-    if store.can_seal:  # Further parts of medium size are in blobs.
-        small_parts_bytes = min(small_parts_bytes, LOOSE_PARTS_BYTES_MAX + multipart.entries * LOOSE_BYTES_MAX)
+    # Further parts of medium size are in blobs.
+    small_parts_bytes = min(small_parts_bytes, LOOSE_PARTS_BYTES_MAX + multipart.entries * LOOSE_BYTES_MAX)
     return overhead_bytes + store.table.resident_bytes + store.kept.resident_bytes + small_parts_bytes

@@ -83,11 +83,7 @@ class SealingJob:
 
     @property
     def _is_active(self) -> bool:
-        return self._may_seal and (self._must_hurry or not self._is_disk_behind())
-
-    @property
-    def _may_seal(self) -> bool:
-        return self._may_propose() and self._store.can_seal
+        return self._may_propose() and (self._must_hurry or not self._is_disk_behind())
 
     @property
     def _must_hurry(self) -> bool:
@@ -113,7 +109,7 @@ class SealingJob:
         while True:
             grown_bytes += store.table.small_bytes - seen_bytes
             grown_bytes, seen_bytes = min(max(grown_bytes, 0), store.sealable_bytes), store.table.small_bytes
-            if store.sealable_bytes < self._least_bytes or not self._may_seal:
+            if store.sealable_bytes < self._least_bytes or not self._may_propose():
                 self._least_bytes = store.sealable_bytes
             follows_growth = follows_growth or grown_bytes > self._burst_bytes
             due: list[_Version] = []

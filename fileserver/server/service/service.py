@@ -242,8 +242,7 @@ class Service:
             return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
         if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
             pieces = 0 if isinstance(command, Copy | Rename | SetAttributes) else len(pieces_of(file.content))
-            # Cluster version 3 counts every piece for an append, and refuses a batch with too many.
-            only_copies = isinstance(command, Append | Extend) and self.store.meter.is_enforced
+            only_copies = isinstance(command, Append | Extend)
             return pieces // (_COPIED_PIECES_PER_COST if only_copies else _PIECES_PER_COST) + len(file.attributes)
         if isinstance(command, Patch | Truncate) and (file := self.store.lookup(command.name)):
             return len(pieces_of(file.content)) // _COPIED_PIECES_PER_COST + len(file.attributes)
@@ -259,7 +258,7 @@ class Service:
         for proposal in proposals:
             proposal.author = author
             if caller.keeps_access:
-                self.store.keep_access(proposal)
+                proposal.keeps_access = True
             commands += len(proposal.commands) or 1
             for each in proposal.commands:
                 if (

@@ -199,7 +199,7 @@ class Staging:
         commands = tuple(map(without_content, proposal.commands))
         self._proposal = attrs.evolve(proposal, commands=commands, author=self._caller.author)
         if self._caller.keeps_access:
-            stagings.backend.store.keep_access(self._proposal)
+            self._proposal.keeps_access = True
         self._phase, self._since_us = _Phase.DRAINING, stagings.scheduler.now_us()
         self._error = stagings.backend.upgrade_needed(proposal) or self._error
         if self._error is not None:

@@ -34,7 +34,6 @@ from fileserver.model.queries import (
 )
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import LIST, Rights, is_within
-from fileserver.model.versions import VERSION_4
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -241,15 +240,13 @@ class Streams:
         if query.with_kept:
             rule_set = attrs.evolve(store.rule_set(), restored_us={})
             settings = attrs.evolve(settings, rule_set=rule_set, rows=store.kept.rows)
-        # Until all servers are upgraded, the previous release has to be able to restore a backup.
-        has_origins = query.with_origins and store.cluster_version >= VERSION_4
         index = store.kept.index if query.with_kept else RowIndex()
-        view, kept = store.view(prefixes), DumpView(index, clock_us, with_origins=has_origins)
+        view, kept = store.view(prefixes), DumpView(index, clock_us, with_origins=query.with_origins)
         self._dumps[view] = query.with_settings
         try:
             version, count = store.version, sum(map(store.count, prefixes)) + settings.rows
             text = (yield from _joined(caller, settings.lines())) if query.with_settings else b""
-            yield DumpHead(version, count, text, has_origins)
+            yield DumpHead(version, count, text, query.with_origins)
             known = None if query.known is None else KnownContent(query.known)
             limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
             while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:

@@ -111,7 +111,8 @@ def test_a_backup_has_every_field(later):
         assert everything(client)[0][-1].file == file._replace(content=b"")
 
 
-def test_cluster_version_3_has_the_origins_of_release_0_4():
-    store = new_store(cluster_version=3)
+@pytest.mark.parametrize("cluster_version", [3, 4])
+def test_released_cluster_versions_have_no_later_fields(cluster_version):
+    store = new_store(cluster_version=cluster_version)
     run(store, write(b"a"), rename(b"a", b"b"), date_us=17)
     assert fold_origin((), store.lookup(b"b").origin) == (("", "17 1"),)

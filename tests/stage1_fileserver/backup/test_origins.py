@@ -33,24 +33,22 @@ def test_files_keep_their_identities_and_the_dates_of_their_renames(size):
 
 
 @pytest.mark.parametrize(
-    ("cluster_version", "details", "request_line"),
+    ("details", "request_line"),
     [
-        (4, b"5 1,0", b"import-file b 3 0"),  # Another file has this identity.
-        (4, b"5 4,0", b"import-file b 3 0"),
-        (4, b"5 3,0,0,0,0,0", b"import-file b 3 0"),
-        (4, b"5 3,%d" % 10**18, b"import-file b 3 0"),
-        (4, b"0 3,0", b"write b 0"),
-        (3, b"5 3,0", b"import-file b 4 0"),
+        (b"5 1,0", b"import-file b 3 0"),  # Another file has this identity.
+        (b"5 4,0", b"import-file b 3 0"),
+        (b"5 3,0,0,0,0,0", b"import-file b 3 0"),
+        (b"5 3,%d" % 10**18, b"import-file b 3 0"),
+        (b"0 3,0", b"write b 0"),
     ],
 )
-def test_an_impossible_identity_is_refused(cluster_version, details, request_line):
-    client = fake_backend.Client(fake_backend.Server(cluster_version=cluster_version))
+def test_an_impossible_identity_is_refused(details, request_line):
+    client = fake_backend.Client()
     client.asks(b"import backup 5\r\nattributes 2 5 1,7\r\n{}\r\nimport-file a 2 0\r\n\r\n")
     assert client.asks(b"attributes 2 %b\r\n{}\r\n%b\r\n\r\n" % (details, request_line)).startswith(b"ERR_CMD_ERR")
 
 
-@pytest.mark.parametrize(("cluster_version", "request_line"), [(3, b"salvage-all 1"), (4, b"salvage-all")])
-def test_the_previous_release_gets_no_origins(cluster_version, request_line):
-    client = fake_backend.Client(fake_backend.Server(cluster_version=cluster_version))
+def test_a_client_that_does_not_ask_gets_no_origins():
+    client = fake_backend.Client()
     client.asks(b"write a 0\r\n\r\nrename a b\r\n")
-    assert client.asks(request_line + b"\r\n").startswith(b"DUMP 3 1\r\nFILE 2 0 0 b @")
+    assert client.asks(b"salvage-all\r\n").startswith(b"DUMP 3 1\r\nFILE 2 0 0 b @")

@@ -69,7 +69,7 @@ def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], k
     assert (problem.kind, problem.severity) == (kind, SEVERITIES[kind])
     assert text in str(problem)
     assert problem.advice.endswith(".")
-    assert problems_of(HEALTHY | facts) == [problem], "the previous release sends no list"
+    assert problems_of(HEALTHY | facts) == [problem], "release 0.4.0 sends no list"
 
 
 def test_every_kind_has_a_case() -> None:

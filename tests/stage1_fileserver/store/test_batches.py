@@ -30,6 +30,7 @@ from fileserver.model.contents import PIECE_BYTES, cut
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, with_flags
 from fileserver.model.s3.puts import put_of
 from fileserver.model.users import Author
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
 from tests.stage1_fileserver.store.store_commands import (
     by,
@@ -130,11 +131,11 @@ def test_an_empty_batch_is_valid(version: int) -> None:
 
 
 def test_a_command_needs_its_cluster_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(DECLARATIONS, Flush, DECLARATIONS[Flush]._replace(since=4))
-    with pytest.raises(ValueError, match="higher cluster version than 3"):
-        encode(propose(Flush()), cluster_version=3)
-    with pytest.raises(BadBatch, match="higher cluster version than 3"):
-        decoded(encode(propose(Flush())), 3)
+    monkeypatch.setitem(DECLARATIONS, Flush, DECLARATIONS[Flush]._replace(since=SUPPORTED_VERSION))
+    with pytest.raises(ValueError, match=f"higher cluster version than {PREVIOUS_VERSION}"):
+        encode(propose(Flush()), cluster_version=PREVIOUS_VERSION)
+    with pytest.raises(BadBatch, match=f"higher cluster version than {PREVIOUS_VERSION}"):
+        decoded(encode(propose(Flush())), PREVIOUS_VERSION)
 
 
 @VERSIONS

@@ -65,7 +65,6 @@ def test_until_the_upgrade_a_restore_is_refused_as_by_the_previous_release(line:
     assert run(store, EndImport(b"backup", ROOT + line)) == Invalid(Reason.BAD_USER)
 
 
-def test_until_the_upgrade_a_backup_user_is_refused_as_by_the_previous_release() -> None:
+def test_a_backup_user_is_refused_in_a_log_of_release_0_4() -> None:
     command = SetUser(b"root", b"admin \nbackup", exists=False)
     assert [run(store_at(version), command) for version in (3, 4)] == [Invalid(Reason.BAD_USER), 0]
-    assert [Proposal((command,)).needs_upgrade_from(version) for version in (3, 4)] == [True, False]

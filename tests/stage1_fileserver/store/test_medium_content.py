@@ -279,8 +279,8 @@ def test_a_damaged_snapshot_is_refused(kind: int, last_field: object) -> None:
         restored([cbor2.dumps([*it[:-1], last_field] if it[0] == kind else it) for it in chunks])
 
 
-@pytest.mark.parametrize(("cluster_version", "can_seal"), [(3, False), (4, True)])
-def test_small_content_is_counted_before_an_upgrade_and_sealed_only_after(cluster_version, can_seal) -> None:
+@pytest.mark.parametrize("cluster_version", [3, 4])
+def test_small_content_is_counted_before_an_upgrade_too(cluster_version) -> None:
     store = new_store(cluster_version=cluster_version)
     run(store, write(b"medium", bytes(5_000)), write(b"large", bytes(200_000)))
-    assert (store.table.small_bytes, store.can_seal) == (5_000, can_seal)
+    assert store.table.small_bytes == 5_000

@@ -17,12 +17,9 @@ OWNER = (("uid", "7"),)
 
 
 def overwrite(store, command):
-    store.keep_access(proposal := Proposal((command,)))
-    assert proposal.keeps_access == (store.cluster_version >= 4), "release 0.4.0 can't read this"
-    return run(store, proposal)[0]
+    return run(store, Proposal((command,), keeps_access=True))[0]
 
 
-@pytest.mark.parametrize("cluster_version", [3, 4])
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
@@ -33,8 +30,8 @@ def overwrite(store, command):
         pytest.param({"mode": "0777777"}, {}, {}, id="no such type"),
     ],
 )
-def test_the_owner_and_the_mode_last_as_long_as_the_file(cluster_version, old, new, expected):
-    store = new_store(cluster_version=cluster_version)
+def test_the_owner_and_the_mode_last_as_long_as_the_file(old, new, expected):
+    store = new_store()
     run(store, propose(Write(b"a", b"old", 0, (*old.items(),))))
     overwrite(store, Write(b"a", b"new", 0, (*new.items(),)))
     assert dict(store.lookup(b"a").attributes) == expected
@@ -43,11 +40,12 @@ def test_the_owner_and_the_mode_last_as_long_as_the_file(cluster_version, old, n
     assert store.lookup(b"a").attributes == ()
 
 
-@pytest.mark.parametrize(("cluster_version", "result"), [(3, 2), (4, Invalid(Reason.TOO_MANY_ATTRIBUTES))])
-def test_attributes_that_leave_no_room_for_the_owner(cluster_version, result):
-    store = new_store(cluster_version=cluster_version)
+def test_attributes_that_leave_no_room_for_the_owner():
+    store = new_store()
     run(store, propose(Write(b"a", b"old", 0, OWNER)))
-    assert overwrite(store, Write(b"a", b"new", 0, (("k" * ATTRIBUTES_BYTES_MAX, ""),))) == result
+    assert overwrite(store, Write(b"a", b"new", 0, (("k" * ATTRIBUTES_BYTES_MAX, ""),))) == Invalid(
+        Reason.TOO_MANY_ATTRIBUTES
+    )
 
 
 def test_an_unknown_option_of_a_proposal_is_not_ignored():

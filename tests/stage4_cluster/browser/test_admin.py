@@ -96,9 +96,9 @@ def test_kept_versions_fill_the_disk(browser: Browser, mount: Mount, aged: AgedC
     trio.run(leave_small_disk, aged)
 
 
-def test_one_server_was_left_on_the_old_release(browser: Browser, release_0_4: Path, tmp_path: Path) -> None:
+def test_one_server_was_left_on_the_old_release(browser: Browser, previous_release: Path, tmp_path: Path) -> None:
     with closing(AgedCluster(tmp_path)) as aged:
-        trio.run(aged.age_until_upgrade, release_0_4)
+        trio.run(aged.age_until_upgrade, previous_release)
         aged.checkout = ROOT
         for server in (UPGRADED, RESTARTED):
             trio.run(restart, aged, server)

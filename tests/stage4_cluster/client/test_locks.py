@@ -211,10 +211,10 @@ with client.lock(sys.argv[2]) as held:
 """
 
 
-def test_old_and_new_clients_exclude_each_other(cluster, client, plain, name, previous):
+def test_old_and_new_clients_exclude_each_other(cluster, client, plain, name, release_0_2):
     command = [sys.executable, "-c", OLD_CLIENT, cluster.servers[0], name]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with client.lock(name, lease_seconds=LONG) as held, Process(command, cwd=previous, **pipes) as old:
+    with client.lock(name, lease_seconds=LONG) as held, Process(command, cwd=release_0_2, **pipes) as old:
         assert old.stdout.readline() == "excluded\n"
         held.release()
         theirs = int(old.stdout.readline())
@@ -226,7 +226,7 @@ def test_old_and_new_clients_exclude_each_other(cluster, client, plain, name, pr
         assert old.wait() == 0
 
 
-async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, release_0_4):
+async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, previous_release):
     def work():
         with Client(f"127.0.0.1:{cluster.port(1)}") as client, client.watch_leader("x") as leaders:
             with client.election("x", "anna") as term, lined_up(client, "x", [taker(client, "x")] * 3) as futures:
@@ -235,7 +235,7 @@ async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, r
             assert [each.version for each in islice(leaders, 9) if each] == versions
 
     cluster = make_cluster(1)
-    cluster.checkout = release_0_4
+    cluster.checkout = previous_release
     await cluster.start()
     await trio.to_thread.run_sync(work)
 

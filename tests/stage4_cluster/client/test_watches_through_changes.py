@@ -61,9 +61,9 @@ def fs(server, *arguments):
     assert done.returncode == 0, done.stderr
 
 
-async def test_with_the_previous_release_and_through_an_upgrade(make_cluster, release_0_4):
+async def test_with_the_previous_release_and_through_an_upgrade(make_cluster, previous_release):
     cluster = make_cluster(1)
-    cluster.checkout = release_0_4
+    cluster.checkout = previous_release
     await cluster.start()
     server = f"127.0.0.1:{cluster.port(1)}"
 

@@ -454,10 +454,10 @@ async def test_content_that_is_still_in_the_log_needs_no_file(make_cluster: Make
 
 
 @pytest.mark.slow
-async def test_a_released_cluster_moves_its_content_out(make_cluster: MakeCluster, previous: Path) -> None:
+async def test_a_released_cluster_moves_its_content_out(make_cluster: MakeCluster, release_0_2: Path) -> None:
     cluster = make_cluster(3, snapshot_log_bytes=MIB, max_file_bytes=6 * MIB, **QUICK_ELECTIONS)
     cluster.config_file.write_text(load_config(cluster.config_file).to_json())
-    cluster.checkout = previous
+    cluster.checkout = release_0_2
     await cluster.start()
     await write_out_of_the_log(cluster, FILES)
     cluster.checkout = ROOT

@@ -11,12 +11,21 @@ import attrs
 import pytest
 import trio
 
-from fileserver.client import Client
+from fileserver.client import Client, DeniedError
 from tests.support.accounts import set_user, signed_in
-from tests.support.clusters import ROOT, Cluster, MakeCluster, noise, program_command, program_environment, run_program
+from tests.support.clusters import (
+    ROOT,
+    Cluster,
+    MakeCluster,
+    eventually,
+    noise,
+    program_command,
+    program_environment,
+    run_program,
+)
 from tests.support.dates import date_of_upgrade
+from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import change, connected
-from tests.support.release_0_4 import kept_versions_in, use_kept_versions
 from tests.support.released_data import ARCHIVES, unpack
 
 WHENS = (b"before", b"after")
@@ -117,12 +126,12 @@ async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
     return seen
 
 
-@pytest.mark.parametrize("release", ["previous", "release_0_3", "release_0_4"], ids=["0.2.0", "0.3.0", "0.4.0"])
+@pytest.mark.parametrize("release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5"])
 async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    cluster, has_details = make_cluster(1, snapshot_log_bytes=300_000), release != "previous"
-    cluster.checkout = previous = request.getfixturevalue(release)
+    cluster, has_details = make_cluster(1, snapshot_log_bytes=300_000), release != "release_0_2"
+    cluster.checkout = checkout = request.getfixturevalue(release)
     await cluster.start()
     for when in WHENS:
         await use_every_feature(cluster, when.decode())
@@ -136,7 +145,7 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     assert b"VALUE before/flagged 42 1\r\n" in present
     await trio.run_process(
         program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "backup"),
-        env=program_environment(previous) | {"QUINTET_USER": "before", "QUINTET_TOKEN": "token-of-before"},
+        env=program_environment(checkout) | {"QUINTET_USER": "before", "QUINTET_TOKEN": "token-of-before"},
         capture_stdout=True,
     )
     cluster.checkout = ROOT
@@ -174,19 +183,20 @@ def check_partial_restore(restored: Cluster, backup: Path) -> None:
 
 
 def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
-    """Parse replies to ``info``. The backups of these releases don't contain identities."""
+    """Parse replies to ``info``. Backups before release 0.5.0 don't contain identities."""
     return [json.loads(reply.splitlines()[1]) | {"identity": None} for reply in replies]
 
 
-async def test_the_kept_versions_of_release_0_4_open(
-    make_cluster: MakeCluster, release_0_4: Path, tmp_path: Path
+@pytest.mark.parametrize(("release", "backup_format"), [("release_0_4", 3), ("release_0_5", 4)])
+async def test_the_kept_versions_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release: str, backup_format: int, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     def past_of(cluster: Cluster) -> list[object]:
         with Client(f"127.0.0.1:{cluster.port(1)}") as client:
             return [client.rules(), *(kept_versions_in(client, folder) for folder in ("before/", "after/"))]
 
     cluster = make_cluster(1, snapshot_log_bytes=300_000)
-    cluster.checkout = release_0_4
+    cluster.checkout = checkout = request.getfixturevalue(release)
     await cluster.start()
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         use_kept_versions(client, "before/")
@@ -195,9 +205,9 @@ async def test_the_kept_versions_of_release_0_4_open(
         use_kept_versions(client, "after/")
     expected = past_of(cluster)
     command = program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "backup")
-    await trio.run_process(command, env=program_environment(release_0_4), capture_stdout=True)
+    await trio.run_process(command, env=program_environment(checkout), capture_stdout=True)
     assert run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "newer").returncode == 0
-    assert (tmp_path / "newer").read_bytes().startswith(b"quintet backup 3\n")
+    assert (tmp_path / "newer").read_bytes().startswith(b"quintet backup %d\n" % backup_format)
     cluster.checkout = ROOT
     for _ in range(2):  # The second start finds the raised cluster version.
         await cluster.stop(1)
@@ -214,3 +224,56 @@ async def test_the_kept_versions_of_release_0_4_open(
         assert attrs.evolve(rule, kept_bytes=old.kept_bytes) == old
         assert 0 <= old.kept_bytes - rule.kept_bytes < 100
     check_partial_restore(restored, tmp_path / "backup")
+
+
+@pytest.mark.slow
+async def test_sealed_files_old_tokens_and_backup_directories_of_release_0_5_open(
+    make_cluster: MakeCluster, release_0_5: Path, tmp_path: Path
+) -> None:
+    cluster, restored = make_cluster(1, snapshot_log_bytes=300_000), make_cluster(1)
+    cluster.checkout = release_0_5
+    await cluster.start()
+    address, files = f"127.0.0.1:{cluster.port(1)}", {f"medium/{each}": noise(each, 20_000) for each in range(30)}
+    with Client(address) as client:
+        old_token = client.users.add("root", admin=[""])
+    with Client(address, auth=("root", old_token)) as client:
+        tokens = old_token, client.users.new_token("root", keep_old_seconds=3600)
+        job = {"QUINTET_USER": "job", "QUINTET_TOKEN": client.users.add("job", backup=True, backup_keys=True)}
+        client.users.new_key("root")
+        client.users.remove("anyone")
+        for names in ([*files][:20], [*files][20:]):  # The second backup links the files of the first.
+            for name in names:
+                client.write(name, files[name])
+            command = program_command("fs", "--servers", address, "backup", "--with-keys", "--into", tmp_path / "all")
+            await trio.run_process(command, env=program_environment(release_0_5) | job, capture_stdout=True)
+
+    async def has_sealed() -> bool:
+        return any(path.is_file() for path in (cluster.place(1) / "content").rglob("*"))
+
+    await eventually("content is sealed", has_sealed)
+    await cluster.stop(1)
+    cluster.checkout = ROOT
+    await cluster.start(1)
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "all/latest")
+    assert done.returncode == 0, done.stderr
+    assert "1 secret key" in done.stdout
+    for port in (cluster.port(1), restored.port(1)):
+        for token in tokens:
+            with Client(f"127.0.0.1:{port}", auth=("root", token)) as client:
+                assert {name: client.read(name).content for name in files} == files
+        with Client(f"127.0.0.1:{port}", auth=("job", job["QUINTET_TOKEN"])) as client, pytest.raises(DeniedError):
+            client.write("medium/0", b"")
+
+
+async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(
+    make_cluster: MakeCluster, release_0_4: Path, tmp_path: Path
+) -> None:
+    cluster = make_cluster(1)
+    cluster.checkout = release_0_4
+    await cluster.start()
+    fs = "fs", "--servers", f"127.0.0.1:{cluster.port(1)}"
+    assert run_program(*fs, "keep", "a/", "--days", "1").returncode == 0
+    assert run_program(*fs, "backup", tmp_path / "backup").returncode == 0
+    done = run_program(*fs, "restore", tmp_path / "backup")
+    assert (done.returncode, "this cluster is too old to restore" in done.stderr) == (2, True), done.stderr

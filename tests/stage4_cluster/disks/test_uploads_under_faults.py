@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from fileserver.client import AsyncClient
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise
 from tests.support.line_client import change, connected
 
@@ -67,11 +68,13 @@ async def has_version(cluster: Cluster, server: int, version: int) -> bool:
 
 
 @pytest.mark.slow
-async def test_an_upload_outlasts_the_upgrade_of_other_servers(make_cluster: MakeCluster, release_0_4: Path) -> None:
+async def test_an_upload_outlasts_the_upgrade_of_other_servers(
+    make_cluster: MakeCluster, previous_release: Path
+) -> None:
     cluster = make_cluster(3, **QUICK_ELECTIONS)
-    cluster.checkout = release_0_4
+    cluster.checkout = previous_release
     await cluster.start()
-    await eventually("version 3 is in use", lambda: has_version(cluster, 1, 3))
+    await eventually("the previous version is in use", lambda: has_version(cluster, 1, PREVIOUS_VERSION))
     cluster.checkout = ROOT
     await cluster.stop(1)
     await cluster.start(1)
@@ -83,7 +86,7 @@ async def test_an_upload_outlasts_the_upgrade_of_other_servers(make_cluster: Mak
             request = request[5 * MIB :]
             await cluster.stop(server)
             await cluster.start(server)
-        await eventually("the version rises", lambda: has_version(cluster, 1, 4))
+        await eventually("the version rises", lambda: has_version(cluster, 1, SUPPORTED_VERSION))
         assert await client.ask(request) == b"OK 1\r\n"
         await client.write("after", content[::-1])
     cluster.kill(*cluster.ids)

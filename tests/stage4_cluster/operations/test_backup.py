@@ -131,10 +131,10 @@ def address(cluster: Cluster) -> str:
 
 
 async def test_dates_and_attributes_are_kept_where_the_release_has_them(
-    make_cluster: MakeCluster, previous: Path, tmp_path: Path
+    make_cluster: MakeCluster, release_0_2: Path, tmp_path: Path
 ) -> None:
     source, target, old = clusters = [make_cluster(1) for _ in range(3)]
-    old.checkout = previous
+    old.checkout = release_0_2
     async with trio.open_nursery() as nursery:
         for cluster in clusters:
             nursery.start_soon(cluster.start)
@@ -161,6 +161,6 @@ async def test_dates_and_attributes_are_kept_where_the_release_has_them(
     for name, text in (("old", b"2 files in a good backup"), ("new", b"made by a newer version")):
         command = program_command("fs", "restore", "--check", tmp_path / name)
         done = await trio.run_process(
-            command, env=program_environment(previous), capture_stdout=True, capture_stderr=True, check=False
+            command, env=program_environment(release_0_2), capture_stdout=True, capture_stderr=True, check=False
         )
         assert text in done.stdout + done.stderr

@@ -11,6 +11,7 @@ import pytest
 
 from fileserver import __version__
 from fileserver.lab.torture.preload import Controls, build_library
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from tests.support.aged_cluster import REFILLED, RESTARTED, SERVERS, UPGRADED, AgedCluster
 from tests.support.clusters import ROOT, Mount, eventually
 from tests.support.forks import NOT_FORKED
@@ -78,9 +79,9 @@ async def test_kept_versions_fill_the_disk(mount: Mount, aged: AgedCluster, tmp_
     await leave_small_disk(aged)
 
 
-async def test_one_server_was_left_on_the_old_release(release_0_4: Path, tmp_path: Path) -> None:
+async def test_one_server_was_left_on_the_old_release(previous_release: Path, tmp_path: Path) -> None:
     with closing(AgedCluster(tmp_path)) as aged:
-        await aged.age_until_upgrade(release_0_4)
+        await aged.age_until_upgrade(previous_release)
         assert "warning" not in aged.fs(UPGRADED, "health --wait 50s")
         aged.checkout = ROOT
         for server in (UPGRADED, RESTARTED):
@@ -89,8 +90,7 @@ async def test_one_server_was_left_on_the_old_release(release_0_4: Path, tmp_pat
             assert aged.fs(server, "health --wait 50s").count(f"an older release runs on server {REFILLED}.") == 1
         header, *rows = (line.split() for line in aged.fs(REFILLED, "status").splitlines()[:4])
         assert header[-3:] == ["release", "free_disk", "free_memory"]
-        assert [row[-3] for row in rows] == [__version__, __version__, "0.4.0"]
+        assert [row[-3] for row in rows] == [__version__, __version__, FIRST_RELEASES[PREVIOUS_VERSION]]
         assert "-" not in rows[-1][-2:]
-        assert aged.fs(UPGRADED, "status --disk").endswith("release 0.4.0 doesn't measure it\n")
         await restart(aged, REFILLED)
         await until_all_is_well(aged)

@@ -53,22 +53,22 @@ async def test_a_hung_mount_holds_a_lock(aged: AgedCluster, tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-async def test_old_and_stopped_servers_are_named(make_cluster: MakeCluster, release_0_4: Path) -> None:
+async def test_only_a_stopped_server_is_left_out(make_cluster: MakeCluster, previous_release: Path) -> None:
     cluster = make_cluster(3)
-    cluster.checkout = release_0_4
+    cluster.checkout = previous_release
     cluster.launch(1)
     cluster.checkout = ROOT
     cluster.launch(2, 3)
     await cluster.leader()
     await cluster.stop(3)
 
-    async def names_both() -> bool:
+    async def names_one() -> bool:
         done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "top", "--once", "--json")
         assert done.returncode == 0, done.stderr
         assert "server 3 is left out" in done.stderr
-        return "server 1 is left out: release 0.4.0 doesn't count clients" in done.stderr
+        return done.stderr.count("is left out") == 1
 
-    await eventually("top names both servers", names_both)
+    await eventually("top names only that server", names_one)
 
 
 async def test_a_download_that_the_gateway_reads_by_itself_counts(make_cluster: MakeCluster) -> None:

@@ -10,14 +10,15 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
+from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import connected
-from tests.support.release_0_4 import kept_versions_in, use_kept_versions
 from tests.support.steady_work import more_than, steady_work
 
-NEW_REQUEST = b"resume-lease new 10 former 1\r\n"
-"""Needs cluster version 4."""
+PREVIOUS_RELEASE, THIS_RELEASE = FIRST_RELEASES[PREVIOUS_VERSION], FIRST_RELEASES[SUPPORTED_VERSION]
+NEW_REQUEST = b"touch new 0\r\n"
+"""Needs the newest cluster version on servers that run `WITH_A_NEW_COMMAND`."""
 
 
 async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:
@@ -37,15 +38,15 @@ async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
     return text in cluster.log(server_id)
 
 
-async def test_clients_notice_no_upgrade_from_release_0_4(make_cluster: MakeCluster, release_0_4: Path) -> None:
+async def test_clients_notice_no_rolling_upgrade(make_cluster: MakeCluster, previous_release: Path) -> None:
     """Every server has the same past, whichever release has proposed and applied the changes."""
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
-    cluster.checkout = release_0_4
+    cluster.checkout = previous_release
     await cluster.start()
     expected = {}
     with steady_work(cluster, servers=3) as counts:
-        for step, (server, checkout) in enumerate(((1, ROOT), (2, ROOT), (2, release_0_4), (2, ROOT), (3, ROOT))):
-            await eventually("version 3 is in use", lambda server=server: uses_version(cluster, server, 3))
+        for step, (server, checkout) in enumerate(((1, ROOT), (2, ROOT), (2, previous_release), (2, ROOT), (3, ROOT))):
+            await eventually("the old version is in use", lambda it=server: uses_version(cluster, it, PREVIOUS_VERSION))
             with Client(f"127.0.0.1:{cluster.port(server)}") as client:
                 use_kept_versions(client, f"{step}/")
                 expected[f"{step}/"] = kept_versions_in(client, f"{step}/")
@@ -62,51 +63,57 @@ async def test_clients_notice_no_upgrade_from_release_0_4(make_cluster: MakeClus
             assert [int(client.read(f"counter-{number}").content) for number in range(3)] == counts
 
 
-def use_version_3(cluster: Cluster, server_id: int) -> None:
+def use_features(cluster: Cluster, server_id: int) -> None:
     with Client(f"127.0.0.1:{cluster.port(server_id)}", timeout_seconds=30) as client:
         client.write("new", noise(0, 200_000), attributes={"a": "b"})
         client.truncate("new", 5)
         assert client.read("new").content == noise(0, 200_000)[:5]
 
 
-async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, release_0_4: Path) -> None:
+async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, previous_release: Path) -> None:
     """The missing server may run the previous release."""
     cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster.prefix = WITH_A_NEW_COMMAND
     await cluster.start(1, 2)
-    use_version_3(cluster, 1)
-    cluster.checkout = release_0_4
+    use_features(cluster, 1)
+    cluster.checkout, cluster.prefix = previous_release, ()
     await cluster.start(3)
-    use_version_3(cluster, 3)
+    use_features(cluster, 3)
     await cluster.same_everywhere()
     async with connected(cluster.port(1)) as client:
-        assert re.match(rb"ERR_CMD_ERR .* uses 3: start server 3 with release 0.5.0", await client.ask(NEW_REQUEST))
+        refusal = f"ERR_CMD_ERR .* uses {PREVIOUS_VERSION}: start server 3 with release {THIS_RELEASE}"
+        assert re.match(refusal.encode(), await client.ask(NEW_REQUEST))
 
 
 async def test_a_server_that_has_not_caught_up_refuses_nothing_for_good(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3)
+    cluster.prefix = WITH_A_NEW_COMMAND
     cluster.launch(1)
     assert await uses_version(cluster, 1, 1)
     async with connected(cluster.port(1)) as client:
         assert (await client.ask(NEW_REQUEST)).startswith(b"ERR_INTERNAL not applied")
 
 
-async def test_a_cluster_that_has_never_been_complete_is_upgraded(make_cluster: MakeCluster, release_0_4: Path) -> None:
-    """A leader of release 0.4.0 stays at version 1 until it has seen all members."""
+async def test_a_cluster_that_has_never_been_complete_is_upgraded(
+    make_cluster: MakeCluster, previous_release: Path
+) -> None:
+    """A leader of the previous release stays below its own version until it has seen all members."""
     cluster = make_cluster(5, **QUICK_ELECTIONS)
-    cluster.checkout = release_0_4
+    cluster.checkout = previous_release
     await cluster.start(1, 2, 3, 4)
     follower = min({1, 2} - {await cluster.leader()})
-    assert await uses_version(cluster, follower, 1)
+    await eventually("it serves", lambda: uses_version(cluster, follower, PREVIOUS_VERSION - 1))
     cluster.checkout = ROOT
     await cluster.stop(follower)
     await cluster.start(follower)
-    use_version_3(cluster, follower)
+    use_features(cluster, follower)
+    assert await uses_version(cluster, follower, PREVIOUS_VERSION)
     await cluster.same_everywhere()
 
 
-async def test_an_older_release_needs_all_servers_stopped(make_cluster: MakeCluster, release_0_3: Path) -> None:
+async def test_an_older_release_needs_all_servers_stopped(make_cluster: MakeCluster, release_0_4: Path) -> None:
     cluster = make_cluster(3, **QUICK_ELECTIONS)
-    cluster.checkout = release_0_3
+    cluster.checkout = release_0_4
     await cluster.start()
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         client.write("old", b"content")
@@ -114,27 +121,31 @@ async def test_an_older_release_needs_all_servers_stopped(make_cluster: MakeClus
     await cluster.stop(1)
     cluster.launch(1)
     for server in (1, 2):
-        await eventually("it says why", lambda server=server: has_logged(cluster, server, "go through release 0.4.0"))
+        await eventually(
+            "it says why", lambda it=server: has_logged(cluster, it, f"through release {PREVIOUS_RELEASE}")
+        )
     cluster.kill(*cluster.ids)
     await cluster.start(1, 2)
-    use_version_3(cluster, 1)
+    use_features(cluster, 1)
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         assert client.read("old").content == b"content"
 
 
-async def test_an_old_release_stays_out_once_the_version_has_risen(make_cluster: MakeCluster, previous: Path) -> None:
+async def test_an_old_release_stays_out_once_the_version_has_risen(
+    make_cluster: MakeCluster, release_0_2: Path
+) -> None:
     cluster = make_cluster(3)
     await cluster.start()
     await eventually("the cluster version rises", lambda: has_risen(cluster))
     await cluster.stop(3)
-    cluster.checkout = previous
+    cluster.checkout = release_0_2
     cluster.launch(3)
     assert await cluster.exit_status(3) == 2
     assert "has format 4, which this version doesn't know" in cluster.log(3)
 
     shutil.rmtree(cluster.place(3))
     cluster.launch(3)
-    await eventually("it says why", lambda: has_logged(cluster, 3, "upgrade it to release 0.5.0 or later"))
+    await eventually("it says why", lambda: has_logged(cluster, 3, f"upgrade it to release {THIS_RELEASE} or later"))
     status = await eventually("a status", lambda: cluster.status(3))
     assert (status["leader"], status["last_index"]) == (None, 0)
 
@@ -151,6 +162,10 @@ NEXT_RELEASE = release_with(
     "from fileserver.model import versions\n"
     "versions.SUPPORTED_VERSION += 1\n"
     "versions.FIRST_RELEASES[versions.SUPPORTED_VERSION] = '9.9.0'"
+)
+WITH_A_NEW_COMMAND = release_with(
+    "from fileserver.model.commands import DECLARATIONS, Touch\n"
+    f"DECLARATIONS[Touch] = DECLARATIONS[Touch]._replace(since={SUPPORTED_VERSION})"
 )
 WITHOUT_CHECKPOINTS = release_with(
     "from fileserver.model.commands import Checkpoint\n"

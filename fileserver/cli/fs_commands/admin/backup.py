@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
+from fileserver import __version__
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.copying import copy as copy_files
 from fileserver.backup.dumps import Dump
@@ -58,7 +59,6 @@ from raftnode.network.tls.files import TlsFiles
 if TYPE_CHECKING:
     import rich.progress
 
-_UPGRADE: Final = "start all servers of the cluster, with release 0.5.0 or later"
 _DASH: Final = "-"
 _STANDARD_OUTPUT: Final = (_DASH, "/dev/stdout", "/dev/fd/1")
 _SHOWN_FILES: Final = 1000
@@ -359,8 +359,8 @@ def restore(
         for problem in error.problems if isinstance(error, DamagedContent) and error.problems[1:] else ():
             warn(problem)
         fail(f"{name} can't be restored: {error}")
-    except ClusterTooOld as error:
-        fail(f"{name} has {error}, which need cluster version 4: {_UPGRADE}")
+    except ClusterTooOld:
+        fail(f"this cluster is too old to restore {name}: start all of its servers with release {__version__}")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
@@ -405,9 +405,6 @@ def _report(restored: Backup, done: str, *, as_json: bool) -> None:
     note += "" if restored.settings.users else "; the backup has no users"
     note += f"; it lacks {_count(len(restored.lost), 'lost file')}" if restored.lost else ""
     print(f"{what} {done}, as they were at version {restored.version}{note}")
-    if restored.has_lost_origins:
-        what = "their identities weren't restored, which needs cluster version 4"
-        print(f"{what}: next time, {_UPGRADE}", file=sys.stderr)
 
 
 def _counted(settings: ClusterSettings) -> str:

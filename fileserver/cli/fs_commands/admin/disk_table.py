@@ -19,14 +19,12 @@ from raftnode.network.tls.files import TlsFiles
 POLL_SECONDS: Final = 0.1
 
 
-def with_directory(client: Client, status: dict[str, Any], seconds: float) -> dict[str, Any]:
+def with_directory(client: Client, seconds: float) -> dict[str, Any]:
     """Return a server's status with a new survey of its directory, or with an earlier one if that takes too long."""
-    if "problems" not in status:  # Release 0.4.0 would refuse the request.
-        return status
     began_at = time.monotonic()
     while True:
         waited_seconds = time.monotonic() - began_at
-        status = dict(expect(Status, run(client.session.call(GetStatus(with_directory=True)))).values)
+        status: dict[str, Any] = dict(expect(Status, run(client.session.call(GetStatus(with_directory=True)))).values)
         survey = status.get("directory")
         if (
             "directory" not in status
@@ -44,13 +42,13 @@ def disk_table(rows: Sequence[Row], tls: TlsFiles | None, seconds: float) -> Ite
         assert not isinstance(row.status, str), "the server has answered"
         try:
             with Client([row.address], timeout_seconds=seconds, tls=tls) as client:
-                status = with_directory(client, row.status, seconds)
+                status = with_directory(client, seconds)
         except ClientError as error:
             return str(error)
         if status["id"] != row.status["id"]:
             return "it has stopped answering"
         if "directory" not in status:
-            return "it has no directory" if "problems" in status else f"release {status['release']} doesn't measure it"
+            return "it has no directory"
         return status["directory"] or "it is still measuring: try again, or raise --timeout"
 
     answering = [row for row in rows if row.answers]

@@ -24,7 +24,7 @@ from fileserver.client import Client, ClientError, DeniedError, UnreachableError
 from fileserver.client.session import Auth, expect, run
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
-from fileserver.host.top import Fields, combine, is_active, why_not_asked
+from fileserver.host.top import Fields, combine, is_active
 from fileserver.model.admin import Top
 from fileserver.model.answers import Status
 
@@ -136,7 +136,7 @@ class _Servers:
             status = client.status()
             if status.get("members_index", 0) > self._status.get("members_index", 0):
                 self._status = status
-            return why_not_asked(status) or dict(expect(Status, run(client.session.call(Top()))).values)
+            return dict(expect(Status, run(client.session.call(Top()))).values)
         except UnreachableError as error:
             return error.why
         except ClientError as error:

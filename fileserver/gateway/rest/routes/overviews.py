@@ -18,7 +18,7 @@ from fileserver.gateway.rest.arguments import Prefix, parameters
 from fileserver.gateway.rest.authentication import principal_of
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import STATUS_SECONDS, Upstream, ask_status
-from fileserver.host.top import combine, is_active, why_not_asked
+from fileserver.host.top import combine, is_active
 from fileserver.model.admin import Top
 from fileserver.model.answers import FilePage, Quotas, Status, Users
 from fileserver.model.files import Name
@@ -88,7 +88,7 @@ async def _ask_other(address: Address, sign_in: SignIn | None, tls: SSLContext |
         found = await ask_status(session)
         if found["status"] is None:
             return str(found["why"])
-        return why_not_asked(found["status"]) or expect(Status, await session.call(Top())).values
+        return expect(Status, await session.call(Top())).values
     except ClientError as error:
         return str(error) if sign_in else "it needs a token; a certificate counts only at the page's own server"
     finally:

@@ -214,7 +214,7 @@ class FilesModel:
         """Who makes the present change."""
         self._date_us = 0
         self.date_offset_us: int | None = None
-        """How far the last proposed date was ahead of the clock; None before cluster version 4."""
+        """How far the last proposed date was ahead of the clock; None before the first."""
         self.lifecycles: dict[bytes, tuple[LifecycleRule, ...]] = {}
         self._undo: dict[bytes, tuple[int, FileState]] = {}
         """How many states each file had before the present proposal changed it, and the last of them."""
@@ -269,7 +269,7 @@ class FilesModel:
             self._date_us = proposed_us or self._date_us
         else:
             self._date_us = max(self._date_us, proposed_us or clock_us + self.date_offset_us)
-        if proposed_us and self.cluster_version >= 4:
+        if proposed_us:
             self.date_offset_us = proposed_us - clock_us
 
     def _ends_lifecycle(self, name: bytes) -> bool:
@@ -346,7 +346,7 @@ class FilesModel:
         """Return the outcome if the client lacks a permission. Valid clients may read; the operator administers."""
         for position, command in enumerate(proposal.commands):
             needs_admin = isinstance(command, c.SetRule | c.SetLifecycle | c.Purge | c.DeleteVersion | c.SetBucket)
-            if isinstance(command, c.SetTags) and self.cluster_version >= 4:
+            if isinstance(command, c.SetTags):
                 current = self.past[command.name][-1]
                 tagged = self.kept.version_of(command.name, command.version, current)
                 needs_admin = tagged is not None and tagged is not current
@@ -451,7 +451,7 @@ class FilesModel:
     def skip_versions(self, index: int, last: int) -> None:
         """Begin a new history after this version."""
         self.changes = {version: it for version, it in self.changes.items() if version <= self.version}  # Not undone.
-        if self.cluster_version >= 4 and self.kept.rules:
+        if self.kept.rules:
             self.kept.skipped += (range(self.version + 1, last),)
         self.version, self.first_version = last, last + 1
         self._note_moment(index)
@@ -596,9 +596,8 @@ class FilesModel:
             return 0 if file.identity == command.identity else WrongVersion(file.version)
         new = attrs.evolve(file, attributes=_merged(file.attributes, command.attributes), made_by=file.identity)
         version = self._link(index, command.name, new, is_moved=True)
-        if self.cluster_version >= 4:
-            only_times = all(key in ("atime", "ctime", "mtime") for key, _ in {*file.attributes} ^ {*new.attributes})
-            self._effects[-1] = self._effects[-1]._replace(is_append=True, only_times=only_times)
+        only_times = all(key in ("atime", "ctime", "mtime") for key, _ in {*file.attributes} ^ {*new.attributes})
+        self._effects[-1] = self._effects[-1]._replace(is_append=True, only_times=only_times)
         return version
 
     def _run_locking(self, command: _Locking) -> int | Error:
@@ -606,8 +605,7 @@ class FilesModel:
         if isinstance(command, c.CheckLease):
             return self.leases.refusal(command.lease, user) or 0
         if isinstance(command, c.SetLease):
-            contact = self.version if self.cluster_version >= 4 else 0
-            return self.leases.set_lease(command, user, self.clock_us, contact) or self.version
+            return self.leases.set_lease(command, user, self.clock_us, self.version) or self.version
         if isinstance(command, c.ResumeLease):
             versions = {it.identity: it.version for it in self.present().values()}
             return self.leases.resume(command, user, self.clock_us, self.version, versions) or self.version
@@ -615,7 +613,7 @@ class FilesModel:
 
     def _note_lease(self, commands: tuple[c.Command, ...]) -> None:
         """Tell the leases about a transaction that has succeeded."""
-        if commands and isinstance(commands[0], c.CheckLease) and self.cluster_version >= 4:
+        if commands and isinstance(commands[0], c.CheckLease):
             checked = {it.identity for it in commands if isinstance(it, c.CheckIdentity)}
             removed = checked - {it.identity for it in self.present().values()}
             self.leases.note_transaction(commands[0].lease, self.version, removed)
@@ -796,11 +794,10 @@ class FilesModel:
         ):
             return Gone(oldest)
         files, before = self.files_at(command.name, command.at), self.version
-        knows_locks = self.cluster_version >= 4
         for name in sorted({*files, *self._names_with(command.name)}, key=unescaped):
             then, now = files.get(name), self.past[name][-1]
-            if then is None or (knows_locks and LOCK_MARK in then.attributes):
-                is_held = knows_locks and now.deadline_us and LOCK_MARK in now.attributes
+            if then is None or LOCK_MARK in then.attributes:
+                is_held = now.deadline_us and LOCK_MARK in now.attributes
                 if now.version and not is_held and not (then and then.is_like(now)):
                     self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
             elif not (now.version and then.is_like(now)):
@@ -818,7 +815,7 @@ class FilesModel:
             entry = kept.find(name, command.version)
             if 0 < self.past[name][-1].version == (entry.version if entry else command.version):
                 return Invalid(Reason.IS_CURRENT)
-            if entry is None and not (self.cluster_version >= 4 and 0 < command.version < self.version):
+            if entry is None and not 0 < command.version < self.version:
                 return NOT_FOUND
             found = [(name, entry)] if entry else []
             self._erase_one(name, entry, command.version)
@@ -837,7 +834,7 @@ class FilesModel:
         self.kept.purged |= {
             version
             for version, it in self.changes.items()
-            if self.cluster_version >= 4 and first <= version <= last and it.name in names
+            if first <= version <= last and it.name in names
             if it.left.version not in (0, self.past[it.name][-1].version)
         }
 
@@ -879,7 +876,7 @@ class FilesModel:
         free = {
             arriving[new].version
             for old, new in moves.items()
-            if new in arriving and self.cluster_version >= 4 and self.kept.share_rule(old, new)
+            if new in arriving and self.kept.share_rule(old, new)
             if all(
                 new.startswith(prefix) for prefix, most in self._quotas.items() if any(most) and old.startswith(prefix)
             )

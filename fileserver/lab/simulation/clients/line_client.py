@@ -118,9 +118,7 @@ class SimulatedClient(ConnectedClient):
         return True
 
     def _introduction(self) -> bytes:
-        # During an upgrade, the server would change the attributes by which the checks recognise a request.
-        keeps_access = self._number % 2 and not self._environment.options.old_servers
-        return b"client %b%b\r\n" % (self._name, b" 1" if keeps_access else b"")
+        return b"client %b%b\r\n" % (self._name, b" 1" if self._number % 2 else b"")
 
     def _lose_connection(self) -> None:
         """Forget the requests without a reply, whose outcome is unknown, or send them again."""

@@ -29,8 +29,6 @@ _EXPECTED_REFUSALS: Final = (
     Reason.NO_USER,
     Reason.USER_EXISTS,
     Reason.NO_ADMIN,
-    Reason.NEEDS_UPGRADE,
-    Reason.UPGRADING,
 )
 _PERMISSIONS: Final = (b"write own-", b"write own-1", b"write file-", b"read own-")
 _QUOTAS: Final = ((30, 0, b"own-"), (0, 2, b"own-"), (0, 0, b"own-"), (60, 3, b"file-1"), (0, 0, b"file-1"))

@@ -283,7 +283,7 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, edits=0.3)
     rng = Random(f"mounts {seed}")
     load = attrs.evolve(load, mount_weights=rng.choice(MOUNT_WEIGHTS))
-    if rng.random() < MOUNTS and not load.initial_files and not options.old_servers:
+    if rng.random() < MOUNTS and not load.initial_files:
         load = attrs.evolve(load, mounts=3, cached_mounts=rng.choice((0, 2)))
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)

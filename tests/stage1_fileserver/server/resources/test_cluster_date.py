@@ -179,12 +179,6 @@ def test_doubts_that_the_voters_have_dispelled_delay_no_rule():
     assert [*server.store.table.names] == [b"other"]
 
 
-def test_no_date_is_doubtful_while_the_previous_release_may_read_it():
-    server = Server(0, (AHEAD_US, None))
-    server.date.update(1, (1, 2, 3), all_report=False)
-    assert type(server.date.read_us()) is int
-
-
 def test_a_change_after_an_expiry_has_no_earlier_date():
     server = Server()
     server.apply(SetRule(b"", RuleState.KEEPING.value))

@@ -238,15 +238,14 @@ def test_what_was_last_appended_to_large_files_counts() -> None:
     assert resident_bytes(store, has_disk=True) == memory_watch.FILE_BYTES + memory_watch.BLOB_BYTES
 
 
-@pytest.mark.parametrize(("cluster_version", "mebibytes"), [(3, 19), (4, 8)])
-def test_parts_count_unless_they_are_sealed(cluster_version: int, mebibytes: int) -> None:
+def test_parts_count_unless_they_are_sealed() -> None:
     store = Store()
-    store.upgrade(cluster_version)
+    store.upgrade(4)
     parts = [PutPart(b"f", b"id", number, bytes([number]) * 100_000, GIB, ()) for number in range(1, 201)]
     for index, command in enumerate([BeginUpload(b"f", b"id", ()), *parts], 1):
         finish(execute(store, index, Proposal((command,))))
     assert store.multipart.content_bytes == 20_000_000
-    assert resident_bytes(store, has_disk=True) // MIB == mebibytes
+    assert resident_bytes(store, has_disk=True) // MIB == 8
 
 
 def test_the_cache_is_given_up_before_changes_are_refused() -> None:

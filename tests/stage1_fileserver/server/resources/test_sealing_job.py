@@ -20,8 +20,8 @@ from tests.stage1_fileserver.store.test_meter import one_slice, sliced
 
 
 @pytest.fixture
-def disk() -> SimpleNamespace:
-    return SimpleNamespace(is_behind=False)
+def server() -> SimpleNamespace:
+    return SimpleNamespace(is_behind=False, is_leader=True)
 
 
 @pytest.fixture
@@ -30,9 +30,9 @@ def burst() -> int:
 
 
 @pytest.fixture
-async def store(nursery: trio.Nursery, disk: SimpleNamespace, burst: int) -> Store:
-    """A store in the previous cluster version, whose job tolerates 5 pictures, and 20 that keep changing."""
-    store = new_store(cluster_version=3)
+async def store(nursery: trio.Nursery, server: SimpleNamespace, burst: int) -> Store:
+    """A store whose job tolerates 5 pictures, and 20 that keep changing."""
+    store = new_store()
 
     async def execute(batch: bytes) -> None:
         await trio.sleep(0.001)
@@ -46,7 +46,9 @@ async def store(nursery: trio.Nursery, disk: SimpleNamespace, burst: int) -> Sto
         await trio.sleep(duration_us / 1e6)
 
     limits = 5 * SIZE, 20 * SIZE
-    job = SealingJob(store, execute, load, sleep, lambda: True, *limits, lambda: disk.is_behind, burst_bytes=burst)
+    job = SealingJob(
+        store, execute, load, sleep, lambda: server.is_leader, *limits, lambda: server.is_behind, burst_bytes=burst
+    )
     for task in job.tasks():
         nursery.start_soon(task)
     await trio.sleep(0.01)
@@ -63,21 +65,12 @@ async def write_pictures(store: Store, count: int) -> int:
 
 
 async def test_a_few_files_stay_loose(store: Store, autojump_clock: object) -> None:
-    store.upgrade(4)
     await write_pictures(store, 5)
     await trio.sleep(30)
     assert store.sealable_bytes == 5 * SIZE
 
 
-async def test_old_files_are_sealed_only_after_the_upgrade(store: Store, autojump_clock: object) -> None:
-    assert await write_pictures(store, 300) == 0
-    store.upgrade(4)
-    await trio.sleep(1)
-    assert store.sealable_bytes <= 5 * SIZE
-
-
 async def test_files_that_keep_changing_are_sealed_once_they_rest(store: Store, autojump_clock: object) -> None:
-    store.upgrade(4)
     assert [await write_pictures(store, 15) for _ in range(25)] == [15] + [0] * 24
     await trio.sleep(21)
     assert store.sealable_bytes == 0
@@ -85,7 +78,6 @@ async def test_files_that_keep_changing_are_sealed_once_they_rest(store: Store, 
 
 @pytest.mark.parametrize("burst", [15 * SIZE])
 async def test_a_burst_is_sealed_once_it_rests(store: Store, autojump_clock: object) -> None:
-    store.upgrade(4)
     assert await write_pictures(store, 14) == 0
     await trio.sleep(21)
     assert store.sealable_bytes == 0
@@ -93,7 +85,6 @@ async def test_a_burst_is_sealed_once_it_rests(store: Store, autojump_clock: obj
 
 @pytest.mark.parametrize("burst", [15 * SIZE])
 async def test_a_longer_stream_is_sealed_as_it_arrives(store: Store, autojump_clock: object) -> None:
-    store.upgrade(4)
     loose = []
     for number in range(100):
         run(store, write(b"stream/%d" % number, picture(number)))
@@ -105,7 +96,6 @@ async def test_a_longer_stream_is_sealed_as_it_arrives(store: Store, autojump_cl
 
 
 async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: Store, autojump_clock: object) -> None:
-    store.upgrade(4)
     run(store, keep(b"s/"))
     for _ in range(3):
         await write_pictures(store, 40)
@@ -113,7 +103,7 @@ async def test_changing_files_and_kept_versions_cannot_fill_the_memory(store: St
 
 
 async def test_a_slow_disk_holds_up_the_sealing_of_old_files_but_not_of_a_flood(
-    store: Store, disk: SimpleNamespace, autojump_clock: object
+    store: Store, server: SimpleNamespace, autojump_clock: object
 ) -> None:
     async def flood(prefix: bytes) -> None:
         run(
@@ -122,9 +112,9 @@ async def test_a_slow_disk_holds_up_the_sealing_of_old_files_but_not_of_a_flood(
         )
         await trio.sleep(1)
 
-    disk.is_behind = True
+    server.is_behind, server.is_leader = True, False
     await flood(b"old/")
-    store.upgrade(4)
+    server.is_leader = True
     await trio.sleep(30)
     old_bytes = store.sealable_bytes
     assert old_bytes > 11 << 20
@@ -133,7 +123,6 @@ async def test_a_slow_disk_holds_up_the_sealing_of_old_files_but_not_of_a_flood(
 
 
 async def test_copies_share_one_blob(store: Store, autojump_clock: object) -> None:
-    store.upgrade(4)
     run(store, write(b"a", picture(1)), *(copy(b"a", b"%d" % number) for number in range(300)))
     assert await write_pictures(store, 0) == 1
     assert store.sealable_bytes == 0
@@ -142,7 +131,6 @@ async def test_copies_share_one_blob(store: Store, autojump_clock: object) -> No
 async def test_cut_files_and_versions_release_their_blob_once_it_can_be_read(
     store: Store, autojump_clock: object
 ) -> None:
-    store.upgrade(4)
     run(store, keep(b"s/"), write(NAME, picture(1)))
     seal_all(store)
     blob = store.lookup(NAME).content[0].blob
@@ -158,7 +146,6 @@ async def test_cut_files_and_versions_release_their_blob_once_it_can_be_read(
 async def test_a_version_that_a_paused_batch_has_cut_is_unsealed_afterwards(
     store: Store, autojump_clock: object
 ) -> None:
-    store.upgrade(4)
     run(store, keep(b"s/"), write(NAME, picture(1)))
     seal_all(store)
     store.meter.slice_files = 1

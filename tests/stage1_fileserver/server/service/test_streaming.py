@@ -30,6 +30,7 @@ from fileserver.model.errors import (
     Reason,
 )
 from fileserver.model.users import hash_token
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.service import staging
@@ -523,10 +524,10 @@ def test_all_content_of_a_transaction_counts_against_its_limit(server: Server) -
 
 
 def test_a_transaction_may_need_a_higher_version_after_its_content(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(DECLARATIONS, Copy, DECLARATIONS[Copy]._replace(since=4))
-    client = Client(Server(cluster_version=3), max_file_bytes=MAX_FILE_BYTES)
+    monkeypatch.setitem(DECLARATIONS, Copy, DECLARATIONS[Copy]._replace(since=SUPPORTED_VERSION))
+    client = Client(Server(cluster_version=PREVIOUS_VERSION), max_file_bytes=MAX_FILE_BYTES)
     replies = streamed(client, b"begin\r\n" + request(b"write x") + b"copy x y\r\ncommit\r\n")
-    assert replies == OK + QUEUED * 2 + encode_error(Invalid(Reason.UPGRADING, (4, 3)))
+    assert replies == OK + QUEUED * 2 + encode_error(Invalid(Reason.UPGRADING, (SUPPORTED_VERSION, PREVIOUS_VERSION)))
 
 
 # memcached

@@ -1,4 +1,4 @@
-"""Uses the features of cluster version 3, for tests that compare release 0.4.0 with today's code."""
+"""Uses kept versions, for tests that compare a release with today's code."""
 
 from __future__ import annotations
 
