@@ -1,4 +1,4 @@
-"""The example of a new command in CONTRIBUTING.md works as it is written."""
+"""The examples in CONTRIBUTING.md work as they are written."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ import sys
 import textwrap
 from pathlib import Path
 
+import pytest
+
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import ROOT, program_environment
 
 CHECK = r"""
@@ -23,6 +26,7 @@ def test_the_example():
     assert replies.endswith(b'"attributes": {"content-type": "text/plain"}}\r\n')
 """
 PERMISSIONS = "tests/stage1_fileserver/server/service/test_permissions.py"
+REPLAY = "tests/project/released/test_logs.py::test_a_released_log_has_the_same_results"
 
 
 def insert(file: Path, before: str, code: str) -> None:
@@ -33,16 +37,28 @@ def insert(file: Path, before: str, code: str) -> None:
     file.write_text(text.replace(f"\n{before}", f"\n{code}\n{before}", 1))
 
 
-def test_the_example_of_a_command(tmp_path: Path) -> None:
-    section = (ROOT / "CONTRIBUTING.md").read_text().partition("## Adding a command")[2].partition("\n## ")[0]
-    declaration, handler, rule, request = map(textwrap.dedent, re.findall(r"```\w+\n(.*?) *```", section, re.DOTALL))
+def examples_in(heading: str) -> list[str]:
+    section = (ROOT / "CONTRIBUTING.md").read_text().partition(f"## {heading}")[2].partition("\n## ")[0]
+    return [*map(textwrap.dedent, re.findall(r"```\w+\n(.*?) *```", section, re.DOTALL))]
+
+
+@pytest.fixture
+def source(tmp_path: Path) -> Path:
+    """Copy the checkout, and return its main package."""
     for name in ("fileserver", "raftnode", "statemachine", "tests"):
         # Other tests may be writing bytecode, under a temporary name that is gone in a moment.
-        shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("*.xz", "*.pyc.*"))
+        shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("*.tar.xz", "*.pyc.*"))
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
-    source = tmp_path / "fileserver"
-    (version,) = re.findall(r"since=(\d+)", declaration)
-    insert(source / "model/versions.py", "SUPPORTED_VERSION", f'FIRST_RELEASES.setdefault({version}, "next")')
+    return tmp_path / "fileserver"
+
+
+def run_tests(checkout: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command, environment = [sys.executable, "-m", "pytest", "-q", "-x", *arguments], program_environment(checkout)
+    return subprocess.run(command, cwd=checkout, env=environment, capture_output=True, text=True, check=False)
+
+
+def test_the_example_of_a_command(source: Path, tmp_path: Path) -> None:
+    declaration, handler, rule, request = examples_in("Adding a command")
     insert(source / "model/commands.py", "TransactionCommand: TypeAlias", declaration)
     insert(source / "model/commands.py", "    | CopyPart", "| Behead")
     insert(
@@ -54,8 +70,30 @@ def test_the_example_of_a_command(tmp_path: Path) -> None:
     insert(source / "protocol/grammar.py", '    Rule("touch ', rule)
     insert(tmp_path / PERMISSIONS, '    b"copy"', request)
     (tmp_path / "tests/test_example.py").write_text(CHECK)
-    command = [sys.executable, "-m", "pytest", "-q", "-x", "tests/test_example.py", PERMISSIONS]
-    command += ["-k", "example or behead or every"]
-    environment = program_environment(tmp_path)
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    done = run_tests(tmp_path, "tests/test_example.py", PERMISSIONS, "-k", "example or behead or every")
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.slow
+def test_the_example_of_a_field(source: Path, tmp_path: Path) -> None:
+    (rule,), changes = examples_in("Adding a field"), source / "store/commands/changes.py"
+    insert(source / "model/files.py", "    @property\n    def packed", "created_us: int = 0")
+    insert(changes, "from fileserver.store.refused", "from fileserver.model.files import Origin")
+    insert(
+        changes, "from fileserver.store.refused", f"from fileserver.model.versions import VERSION_{SUPPORTED_VERSION}"
+    )
+    insert(changes, "        return old.identity, renamed_us", rule)
+    done = run_tests(tmp_path, "tests/stage1_fileserver/backup/test_file_fields.py", REPLAY)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [PREVIOUS_VERSION, SUPPORTED_VERSION], ids=["released", "open"])
+def test_the_example_of_a_check_passes_only_in_the_open_version(source: Path, tmp_path: Path, version: int) -> None:
+    (check,), commit = examples_in("Adding a check"), source / "store/commands/commit.py"
+    insert(commit, "from fileserver.store.refused", "from fileserver.model.errors import DENIED")
+    insert(commit, "from fileserver.store.refused", f"from fileserver.model.versions import VERSION_{version}")
+    insert(commit, "        kept = (yield from", check.replace(f"VERSION_{SUPPORTED_VERSION}", f"VERSION_{version}"))
+    done = run_tests(tmp_path, REPLAY)
+    is_caught = "AssertionError: only the open cluster version may change" in done.stdout
+    assert (done.returncode, is_caught) == ((0, False) if version == SUPPORTED_VERSION else (1, True)), done.stdout

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
 
-from fileserver.model.versions import FIRST_RELEASES
+from fileserver import __version__
+from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
 from tests.project.released.record import facts
 from tests.support.clusters import ROOT
 
@@ -32,11 +34,26 @@ def test_no_command_is_added_to_a_released_cluster_version():
             assert f"cluster version {since[1]}" not in RELEASED, f"released servers would stop at {command}"
 
 
-def test_the_guide_adds_its_command_to_an_unreleased_version():
-    (since,) = re.findall(r"since=(\d+)", (ROOT / "CONTRIBUTING.md").read_text())
-    assert f"cluster version {since}" not in RELEASED
+def finished_in(changelog):
+    return re.findall(r"^## ([\d.]+)$", changelog, re.MULTILINE)
+
+
+def test_the_newest_cluster_version_is_open():
+    """Only the commit that is a release may have a released one, so the commit before it must not have finished it."""
+    advice = "open the next cluster version; see Releases in CONTRIBUTING.md"
+    assert f"cluster version {SUPPORTED_VERSION}" not in RELEASED, advice
+    assert FIRST_RELEASES[SUPPORTED_VERSION] == __version__, advice
+    if __version__ in finished_in((ROOT / "CHANGELOG.md").read_text()):
+        command = ["git", "-C", ROOT, "show", "HEAD~:CHANGELOG.md"]
+        earlier = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+        assert __version__ not in finished_in(earlier), advice
+
+
+def test_the_recipes_use_the_open_cluster_version():
+    versions = re.findall(r"(?:since=|VERSION_)(\d+)", (ROOT / "CONTRIBUTING.md").read_text())
+    assert {*map(int, versions)} == {SUPPORTED_VERSION}
 
 
 def test_every_release_has_a_record():
-    finished = re.findall(r"^## ([\d.]+)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert {*finished, *[*FIRST_RELEASES.values()][:-1]} <= RECORDS.keys()
+    finished = finished_in((ROOT / "CHANGELOG.md").read_text())
+    assert {*finished, *FIRST_RELEASES.values()} - {__version__} <= RECORDS.keys()

@@ -1,0 +1,240 @@
+"""Record what the store of a checkout does with random logs, for test_logs.py. CONTRIBUTING.md says when.
+
+The argument is the file to write. For each log it has the batches with their times, results and state hashes, and a
+snapshot of the final state. The commands follow from their declarations. They name the same few files, and mostly
+refer to versions that exist, so that they overwrite each other's files, and both succeed and get refused.
+"""
+
+# ruff: noqa: PLC0415 - the releases have different modules
+
+from __future__ import annotations
+
+import lzma
+import sys
+from importlib import import_module
+from io import BytesIO
+from pathlib import Path
+from random import Random
+
+import attrs
+import cbor2
+
+LOGS, BATCHES = 12, 100
+SECOND_US = 1_000_000
+DATE_US = 1_800_000_000 * SECOND_US
+NAMES = b"a", b"b", b"d/", b"d/a", b"d/b", b"frozen/a"
+PREFIXES = b"", b"a", b"d/", b"e/", b"frozen/"
+CONTENTS = b"", b"7", b"41", b"some text", b"medium " * 700
+PIECE = b"large..." * (16 << 10)
+USERS = b"root", b"anna", b"anyone"
+SETTINGS = b"admin ", b"write d/\nread ", b"admin d/", b"backup", b"nonsense"
+SPECIAL_CONTENTS = {
+    "set user": SETTINGS,
+    "set key": (b"k" * 16, b""),
+    "add key": (b"k" * 16, b"l" * 16),
+    "replace secret": (b"m" * 16, b"salt " + b"0" * 64),
+    "lifecycle": (b'{"id":"x","date_us":1}', b"", b"nonsense"),
+    "set-bucket": (b'{"documents":{"cors":"x"},"public":[["get","d/a"]]}', b"", b"nonsense"),
+    "tag": (b"k=v", b"k=w", b""),
+    "lock": (b"s0-5,x7-8", b"x0-9", b"c4-5", b""),
+    "upload-complete": (b"1", b"1", b"1 2"),
+    "upload": (b"piece", PIECE),
+}
+"""By the command's title."""
+FIELDS = {
+    "exptime": (0, 0, 0, 2, 900),
+    "attributes": ((), (), (("k", "v"),), (("mode", "0100600"), ("uid", "7"))),
+    "size_max": (1 << 20, 1 << 20, 1 << 20, 8),
+    "upload": (b"id",),
+    "lease": (b"one", b"one", b"two"),
+    "former": (b"one", b"two"),
+    "seconds": (60, 60, 3, 0),
+    "amount": (b"+5", b"-50"),
+    "state": (1, 1, 1, 2, 0),
+    "age_us": (-1, 0, 3 * SECOND_US),
+    "versions": (-1, 0, 2),
+    "bytes_max": (0, 0, 6000, 1 << 20),
+    "files_max": (0, 0, 2),
+    "if_checksum": (-1, 0),
+    "number": (1, 1, 2),
+    "revision": (99, 99, 0),
+    "staging": (1, 2),
+    "keep_seconds": (0, 5),
+    "size": (0, 3, 5000, len(PIECE)),
+    "twin": (b"", b"a"),
+    "details": (b"18,1,1,1,2,2,0,1,anna", b"nonsense"),
+    "ranges": (b"\1" + bytes(11) + b"\2\0\0\0",),
+    "sources": (bytes(32),),
+}
+"""The values of other fields follow from their types."""
+VERSION_FIELDS = "version", "if_version", "identity", "id", "at", "first_version", "last_version", "twin_version"
+FREQUENT = "write", "append", "cas", "upload", "upload-begin", "upload-part", "lease", "incr", "check"
+
+
+class Declared:
+    """Makes the batches of a release that declares its commands."""
+
+    def __init__(self, store, random, has_users):
+        from fileserver.model import commands
+        from fileserver.model.users import Author
+        from fileserver.model.versions import SUPPORTED_VERSION
+
+        store.upgrade(SUPPORTED_VERSION)
+        self.store, self.random, self.model, self.number = store, random, commands, 0
+        self.has_users = has_users
+        self.authors = None, Author(b"tom"), Author(b"anna", -1), *[Author(b"root", -1)] * 3
+        titles = {kind: declared.title for kind, declared in commands.DECLARATIONS.items()}
+        self.imports = [kind for kind, title in titles.items() if title == "import"]
+        left_out = () if has_users else ("set user", "remove user")
+        self.kinds = [kind for kind, title in titles.items() if title not in left_out]
+        self.kinds += [kind for kind, title in titles.items() if title in FREQUENT] * 2
+
+    def batch(self, step, is_import):
+        from fileserver.store.formats.batches import encode_batch
+
+        model, random = self.model, self.random
+        if is_import and step < 6:
+            kinds = {0: [model.BeginImport], 5: [model.EndImport]}.get(step, [*self.imports, model.Write])
+            commands = [self.command(kind) for kind in kinds if step in (0, 5) or kind is not model.EndImport]
+            proposals = [model.Proposal((each,)) for each in commands]
+        elif self.has_users and step in (0, BATCHES // 2):
+            added = [model.SetUser(name, settings, False) for name, settings in zip(USERS, SETTINGS[:2], strict=False)]
+            commands = [model.RemoveUser(b"anyone")] if step else added
+            proposals = [model.Proposal((each,), author=self.authors[-1]) for each in commands]
+        elif step % 40 == 6 and hasattr(model, "SetRule") and random.random() < 0.5:
+            proposals = [model.Proposal((model.SetRule(b"", 1),), author=self.authors[-1])]
+        elif random.random() < 0.15:  # Runs of plain writes have a format and a shortcut of their own.
+            proposals = [model.Proposal((model.Write(name, b"plain"),)) for name in random.choices(NAMES, k=3)]
+        else:
+            proposals = [self.proposal() for _ in range(4)]
+        return encode_batch(proposals, self.store.cluster_version, date_us=DATE_US + step * SECOND_US)
+
+    def proposal(self):
+        model, random = self.model, self.random
+        is_transaction = random.random() < 0.15
+        kinds = model.TransactionCommand.__args__ if is_transaction else self.kinds
+        commands = tuple(map(self.command, random.choices(kinds, k=1 + is_transaction)))
+        once = staged = None
+        if random.random() < 0.15:
+            self.number += 1
+            once = model.RequestId(b"job", max(self.number - random.choice((0, 0, 0, 1, 2)), 1))
+        if not is_transaction and type(commands[0]) in (model.Write, model.Append) and random.random() < 0.3:
+            commands = (attrs.evolve(commands[0], content=b""),)
+            staged = (getattr(model, "Staged", None) or model.Upload)(random.choice(FIELDS["staging"]), ())
+        proposal = model.Proposal(commands, once, is_transaction, random.choice(self.authors), staged)
+        if hasattr(proposal, "keeps_access"):
+            proposal.keeps_access = random.random() < 0.3
+        return proposal
+
+    def command(self, kind):
+        values = {}
+        for field in attrs.fields(kind):
+            values[field.name] = self.random.choice(self.choices(kind, field, values.get("name", b"")))
+        return kind(**values)
+
+    def choices(self, kind, field, name):
+        title, model = self.model.DECLARATIONS[kind].title, self.model
+        if kind in (model.BeginImport, model.EndImport):
+            return {"name": (b"backup",), "last_version": (9,), "content": (b"", b"quota 0 3 d/\n")}[field.name]
+        if title == "import" and field.name == "version":
+            return range(1, 11)
+        if field.type == "Name":
+            if title.endswith((" user", " key", " secret")):
+                return USERS[1:]
+            if title == "incr":  # Prefer files that are short enough to be numbers.
+                return [each for each in NAMES if (file := self.store.lookup(each)) and file.size < 3] * 4 + [*NAMES]
+            if title in ("lifecycle", "set-bucket"):
+                return (b"d/",)
+            return PREFIXES if title.endswith("-all") or title in ("keep", "lease", "set quota") else NAMES
+        if title == "upload" and field.name in ("upload", "target"):  # Release 0.3.0 calls a staging an upload.
+            return FIELDS["staging"]
+        if field.name == "content":
+            return SPECIAL_CONTENTS.get(title, CONTENTS)
+        if field.name in VERSION_FIELDS:
+            file = self.store.lookup(name)
+            current = (getattr(file, "identity", 0) if field.name == "identity" else file.version) if file else 0
+            special = (-1, -1, 0) if field.name == "if_version" or title in ("purge", "tag", "unseal") else ()
+            return current, current, max(self.store.version - self.random.randrange(12), 0), *special
+        return FIELDS.get(field.name) or {"int": (0, 1, 2), "bool": (False, True), "bytes": (b"word",)}[field.type]
+
+
+class Numbered:
+    """Makes the batches of releases 0.1.0 and 0.2.0, whose commands are rows of five fields."""
+
+    def __init__(self, store, random, has_users):
+        self.store, self.random, self.has_users = store, random, has_users
+        self.is_first = type(store).__module__ == "fileserver.store"
+
+    def batch(self, step, is_import):
+        encoder = import_module("fileserver.batches" if self.is_first else "fileserver.store.formats.batches")
+        if is_import and step < 2 and not self.is_first:
+            rows = self.import_rows()[:3] if step == 0 else self.import_rows()[3:]
+        elif self.has_users and step in (0, BATCHES // 2) and not self.is_first:
+            added = [(37, name, 0, 0, settings) for name, settings in zip(USERS, SETTINGS[:2], strict=False)]
+            changes = [(38, b"anyone", 0, 0, b"")] if step else added
+            rows = [row for each in changes for row in ((12, b"root", -1, 0, b""), each)]
+        else:
+            rows = [row for _ in range(4) for row in self.rows()]
+        return encoder.encode_batch([field for row in rows for field in row])
+
+    def import_rows(self):
+        files = [(10, b"a", 3, 900, b"7"), (10, b"b", 10, 0, b"")]
+        return [(9, b"backup", 9, 0, b""), *files, (1, b"a", 0, 0, b""), (11, b"backup", 0, 0, b"")]
+
+    def rows(self):
+        choice = self.random.choice
+        name, content, exptime = choice(NAMES), choice(CONTENTS), choice(FIELDS["exptime"])
+        size_max, staging = choice(FIELDS["size_max"]), choice(FIELDS["staging"])
+        version = choice((0, *[self.store.version] * 2))
+        required = choice((-1, -1, self.store.version))
+        changes = [
+            (1, name, 0, exptime, choice((content, content, staging))),
+            (2, name, version, exptime, content),
+            (3, name, required, 0, b""),
+            (4, name, size_max, choice((-1, exptime)), content),
+            (5, name, 0, exptime, b""),
+        ]
+        stagings = [[(6, b"", staging, 0, choice(SPECIAL_CONTENTS["upload"]))], [(7, b"", staging, 0, b"")]]
+        groups = [*([each] for each in changes * 2), *stagings]
+        if self.is_first:
+            return choice(groups)
+        groups += [
+            [(8, b"job", choice((1, 1, 2, 3)), 0, b""), choice(changes)],
+            [(14, b"", 2, 0, content), (1, choice(NAMES), 0, 0, len(content)), (13, name, version, 0, b"")],
+            [changes[0], (15, name, 5, 0, b"")],
+            [(choice((32, 33)), name, required, size_max, content)],
+            [(34, name, required, -1, choice(FIELDS["amount"]))],
+            [(35, name, required, choice((-2, -1, 900)), b"")],
+            [choice(((36, b"", 0, 0, b""), (40, b"now", 0, 0, b""), *self.import_rows()))],
+            [(39, choice(PREFIXES), choice(FIELDS["bytes_max"]), choice(FIELDS["files_max"]), b"")],
+        ]
+        if self.has_users:
+            groups += [[(37, choice(USERS), choice((0, -1)), 0, choice(SETTINGS))], [(38, choice(USERS), 0, 0, b"")]]
+        return [*choice(([], [(12, b"anna", -1, 0, b"")], *[[(12, b"root", -1, 0, b"")]] * 3)), *choice(groups)]
+
+
+def first_module(*names):
+    """Import whichever of the modules this release has."""
+    for name in names[:-1]:
+        try:
+            return import_module(name)
+        except ModuleNotFoundError:
+            continue
+    return import_module(names[-1])
+
+
+def record(seed):
+    """Return one log."""
+    machines = first_module("fileserver.server.backend.machine", "fileserver.cluster.machine", "fileserver.machine")
+    store = machines.Store()
+    maker = (Declared if hasattr(store, "upgrade") else Numbered)(store, Random(seed), has_users=seed % 2)
+    steps = []
+    for step in range(BATCHES):
+        payload, clock_us = maker.batch(step, is_import=seed % 4 == 0), (step + 1) * SECOND_US
+        results = machines.StoreMachine(store).pack_results(store.apply(clock_us, 1, BytesIO(payload)))
+        steps.append((clock_us, payload, results, store.state_hash()))
+    return {"cluster_version": getattr(store, "cluster_version", 1), "steps": steps, "snapshot": [*store.snapshot()]}
+
+
+if __name__ == "__main__":
+    Path(sys.argv[1]).write_bytes(lzma.compress(cbor2.dumps([record(seed) for seed in range(LOGS)])))

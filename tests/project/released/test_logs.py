@@ -1,0 +1,64 @@
+"""Today's store does what each release did with the logs that record_logs.py has recorded.
+
+A server replays its log after an upgrade. If a result differed, a change that was acknowledged could be gone.
+"""
+
+from __future__ import annotations
+
+import lzma
+from functools import cache
+from io import BytesIO
+from pathlib import Path
+
+import cbor2
+import pytest
+
+from fileserver.model.commands import DECLARATIONS, RefuseOverQuota
+from fileserver.model.files import File
+from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.store.formats.results import encode_result, unpack_results
+from tests.stage1_fileserver.store.store_commands import decoded, new_store, restored
+
+FOLDER = Path(__file__).parent
+RELEASES = sorted(path.stem for path in FOLDER.glob("*.txt"))
+ADVICE = "only the open cluster version may change; see Releases in CONTRIBUTING.md"
+
+
+@cache
+def logs_of(release):
+    return cbor2.loads(lzma.decompress((FOLDER / f"{release}.logs.xz").read_bytes()))
+
+
+def changes_in(store, first_version):
+    """Return the history without content, which a snapshot may leave out."""
+    return [each._replace(content=None) for each in store.history.changes(first_version, store.version + 1)]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_released_log_has_the_same_results(release):
+    for log in logs_of(release):
+        version = log["cluster_version"]
+        store = new_store(cluster_version=version)
+        for clock_us, payload, results, state_hash in log["steps"]:
+            found = store.apply(clock_us, 1, BytesIO(payload))
+            expected = [*map(encode_result, unpack_results(results))]
+            assert [*map(encode_result, found)] == expected, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
+            assert store.state_hash() == state_hash, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
+        saved = restored(log["snapshot"], version)
+        assert store.view().next_slice(100) == saved.view().next_slice(100), ADVICE
+        first_version = saved.history.first_version
+        assert changes_in(store, first_version) == changes_in(saved, first_version), ADVICE
+
+
+@pytest.mark.parametrize("version", range(1, SUPPORTED_VERSION))
+def test_every_command_succeeds_in_the_logs(version):
+    succeeded = {
+        type(command)
+        for log in logs_of(FIRST_RELEASES[version])
+        for _, payload, results, _ in log["steps"]
+        for proposal, result in zip(decoded(payload, version), unpack_results(results), strict=True)
+        if isinstance(result, int | File)
+        for command in proposal.commands
+    }
+    released = {kind for kind, declared in DECLARATIONS.items() if declared.since <= version}
+    assert released - succeeded <= {RefuseOverQuota}, "give record_logs.py valid values for their fields"
