@@ -20,12 +20,21 @@ def small_checkout(root: Path) -> Path:
 
 
 def add_environment(root: Path, name: str = ".venv") -> Path:
-    """Add a complete environment as 0.5.0 left it. It borrows the packages with which the tests run."""
+    """Add a complete environment as 0.5.0 left it. It imports the same code and packages as the tests."""
     environment = root / name
     venv.create(environment, symlinks=True)
     (packages,) = environment.glob("lib/python3*/site-packages")
-    (packages / "quintet-checkout.pth").write_text("\n".join([str(root), str(ROOT), *site.getsitepackages()]))
+    (packages / "quintet-checkout.pth").write_text("\n".join([str(ROOT), str(root), *site.getsitepackages()]))
     (environment / "quintet-place").write_text(f"{root}\n{(environment / 'bin/python').resolve()}\n")
     for kind, lock in LOCKS.items():
         shutil.copy(root / lock, environment / f"quintet-{kind}.lock")
     return environment
+
+
+def in_ready_checkout(command: str, root: Path) -> str:
+    """Let a shell command that runs a script of this checkout run the same script in a new, small one.
+
+    If another tool runs the tests, this checkout has no environment of its own yet, and the script would install one.
+    """
+    add_environment(small_checkout(root))
+    return command.replace(f"{ROOT}/bin/", f"{root}/bin/", 1)

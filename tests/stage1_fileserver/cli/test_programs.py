@@ -14,7 +14,7 @@ from fileserver import __version__
 from fileserver.build import full_version
 from fileserver.cli import start_cluster
 from fileserver.config import Address
-from tests.support.checkouts import add_environment, small_checkout
+from tests.support.checkouts import in_ready_checkout
 from tests.support.ports import free_cluster, reserve
 from tests.support.programs import invoke, one_line, program, redirected
 
@@ -37,11 +37,9 @@ def test_help_explains_each_command_of_fs(command: str) -> None:
 
 @pytest.mark.parametrize("path", sorted(ROOT.glob("bin/[!_]*")), ids=lambda path: path.name)
 def test_every_program_prints_its_version(path: Path, tmp_path: Path) -> None:
-    """In a copy, because the real checkout has no environment yet if another tool runs the tests."""
-    add_environment(small_checkout(tmp_path))
     is_for_developers = path.name in ("lock", "test")
     expected = __version__ if is_for_developers else full_version()
-    command = [tmp_path / "bin" / path.name, "--version"]
+    command = [in_ready_checkout(str(path), tmp_path), "--version"]
     assert subprocess.check_output(command, text=True, timeout=60) == f"quintet {expected}\n"
 
 

@@ -18,6 +18,7 @@ from fileserver.client import Client, NotAppliedError
 from fileserver.config import Address, ClusterConfig, load_config
 from fileserver.host.shutdown import REPEAT_SECONDS
 from fileserver.local_cluster.directory import Request, prepare
+from tests.support.checkouts import in_ready_checkout
 from tests.support.ports import free_cluster
 from tests.support.processes import Process
 from tests.support.programs import awaited, children, invoke, is_running
@@ -105,13 +106,14 @@ def test_a_ready_cluster_accepts_connections_on_all_ports_and_has_its_files_in_p
 
 
 @with_one_server
-def test_a_ready_cluster_says_where_its_data_is_and_how_to_connect(cluster: Cluster) -> None:
+def test_a_ready_cluster_says_where_its_data_is_and_how_to_connect(cluster: Cluster, tmp_path: Path) -> None:
     """``bin/fs`` finds it from any directory, without ``--servers``."""
     said, _, command = cluster.ready_line.rstrip().partition("; connect with ")
     assert said.endswith(f"; S3 at http://{cluster.config.servers[0].s3}; data in {cluster.directory}")
     assert "--servers" not in command
     with cluster.client() as client:
         client.write("greeting", b"hello")
+    command = in_ready_checkout(command, tmp_path / "checkout")
     done = subprocess.run(["sh", "-c", f"{command} read greeting"], cwd="/", capture_output=True, check=False)
     assert (done.stdout, done.returncode) == (b"hello", 0)
 
@@ -125,6 +127,7 @@ def test_a_cluster_with_tls(tmp_path: Path) -> None:
         try:
             command, _, authority = said.partition("; connect with ")[2].partition("; clients elsewhere need ")
             assert authority == str(tmp_path / "certificates" / "ca.pem")
+            command = in_ready_checkout(command, tmp_path / "checkout")
             for arguments in ("write a hello", f"--servers 127.0.0.1:{port} read a", "status", "stop"):
                 done = subprocess.run(["sh", "-c", f"{command} {arguments}"], capture_output=True, check=False)
                 assert done.returncode == 0, done.stderr
@@ -275,7 +278,7 @@ def test_another_number_of_nodes_adds_and_removes_servers(tmp_path: Path) -> Non
 
 
 @with_three_servers
-def test_a_server_that_dies_is_reported_and_fileserver_restarts_it(cluster: Cluster) -> None:
+def test_a_server_that_dies_is_reported_and_fileserver_restarts_it(cluster: Cluster, tmp_path: Path) -> None:
     killed = cluster.config.servers[1]
     os.kill(cluster.pid(killed.server_id), signal.SIGKILL)
     said = cluster.line_beginning(f"server {killed.server_id} was killed by SIGKILL")
@@ -284,6 +287,7 @@ def test_a_server_that_dies_is_reported_and_fileserver_restarts_it(cluster: Clus
         socket.create_connection((killed.client.host, killed.client.port), timeout=10).close()
     with cluster.client() as client:
         version = client.write("meanwhile", b"content")
+    command = in_ready_checkout(command, tmp_path / "checkout")
     with Process(["sh", "-c", f"exec {command}"], cwd="/") as back:
         with Client([killed.client]) as client:
             assert eventually(lambda: client.read("meanwhile").version) == version
