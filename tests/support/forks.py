@@ -12,7 +12,8 @@ A forked program differs from a new process in these ways:
 * if it starts programs, its template is an additional child process.
 
 Tests that depend on these use the fixture ``new_processes``. Scripts in ``bin/`` are never forked, and neither are
-commands whose options or environment would change how Python starts.
+commands whose options or environment would change how Python starts. ``TEST_WITHOUT_FORKS=1 bin/test`` turns all
+forking off, which shows whether it is the cause of a failure.
 
 The template runs this file, also for earlier releases, so the file must import only the standard library.
 """
@@ -42,6 +43,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+SWITCH: Final = "TEST_WITHOUT_FORKS"
+"""If this environment variable is set, all programs start as new processes."""
 NOT_FORKED: Final = {"PYTHONHASHSEED": "random"}
 """With these environment variables, a program starts as a new process."""
 _ANY_MODULE: Final = "FORK_ANY_MODULE"
@@ -93,7 +96,8 @@ class _Request(NamedTuple):
 
 def install() -> None:
     """Let this process fork programs from now on. A template starts when it is needed, and ends with this process."""
-    _divert(may_start_templates=True)
+    if not os.environ.get(SWITCH):
+        _divert(may_start_templates=True)
 
 
 def _divert(*, may_start_templates: bool) -> None:
