@@ -25,8 +25,8 @@ def cluster(tmp_path):
     try:
         with probe.open("rb") as file:
             os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
-    except OSError:
-        pytest.skip("this file system can't tell what is cached")
+    except (OSError, AttributeError):
+        pytest.skip("this file system, or this build of Python, can't tell what is cached")
     cluster = Cluster(tmp_path, 1, content_memory_bytes=0)
     yield cluster
     cluster.close()

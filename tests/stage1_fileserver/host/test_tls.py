@@ -24,6 +24,8 @@ from raftnode.network.tls.files import TlsFiles
 
 YEAR = 365 * 86400
 
+NEEDS_MEMFD = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="this Python was built without memfd_create")
+
 
 @pytest.fixture
 def config(certificates: Path, tmp_path: Path) -> ClusterConfig:
@@ -84,6 +86,7 @@ def test_files_that_cannot_be_used_change_nothing(config: ClusterConfig, caplog:
     assert line.why.startswith(why)
 
 
+@NEEDS_MEMFD
 def test_new_files_wait_while_the_process_can_open_no_more(
     config: ClusterConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,7 +174,7 @@ def test_an_encrypted_key_is_refused(config: ClusterConfig) -> None:
         Encryption(config, 1)
 
 
-@pytest.mark.parametrize(("owner", "call"), [(Path, "read_bytes"), (os, "memfd_create")])
+@pytest.mark.parametrize(("owner", "call"), [(Path, "read_bytes"), pytest.param(os, "memfd_create", marks=NEEDS_MEMFD)])
 def test_a_client_reads_new_files_once_it_can_open_files_again(
     config: ClusterConfig, monkeypatch: pytest.MonkeyPatch, owner: object, call: str
 ) -> None:

@@ -24,6 +24,8 @@ from tests.support.clusters import noise, program_environment
 from tests.support.mounts import MakeMount, Mounted, error_of, until
 from tests.support.processes import Process
 
+pytestmark = pytest.mark.full
+
 libc = ctypes.CDLL(None, use_errno=True)
 KERNEL = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
 AT_FDCWD = -100
@@ -183,6 +185,7 @@ def test_a_vectored_append_of_100_parts_is_one_change(a: Path, client: Client, f
     assert [each.size_bytes for each in client.versions(f"{folder}log")] == [128 * 1024, 0]
 
 
+@pytest.mark.skipif(not hasattr(os, "RWF_APPEND"), reason="this Python was built without RWF_APPEND")
 def test_rwf_append_works_across_machines_on_a_file_opened_for_appending(a: Path, b: Path) -> None:
     with (a / "log").open("ab") as here, (b / "log").open("ab") as there:
         os.pwritev(here.fileno(), [b"here "], 0, os.RWF_APPEND)
