@@ -46,7 +46,11 @@ if hasattr(providers, "_get_local_constants"):
 
 
 def pytest_configure() -> None:
-    """Let processes react to SIGINT, also if a shell runs the tests in the background and so ignores it."""
+    """Undo what the tests may have inherited from a shell."""
+    # The tests start hundreds of processes with the same modules.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    sys.dont_write_bytecode = False
+    # A command in the background ignores SIGINT, and so would the programs that it starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     forks.install()

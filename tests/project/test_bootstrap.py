@@ -20,6 +20,8 @@ from bin import _make_environment
 from bin._make_environment import Python
 from tests.support.processes import Process
 
+pytestmark = pytest.mark.full
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 INSTALLING = "quintet: installing the dependencies into .venv, which takes about half a minute "
 ONCE = INSTALLING + "(only once) ...\n"

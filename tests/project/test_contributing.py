@@ -14,6 +14,8 @@ import pytest
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import ROOT, program_environment
 
+pytestmark = pytest.mark.full
+
 CHECK = r"""
 from tests.support.fake_backend import Client
 

@@ -1,4 +1,4 @@
-"""What the project says about its tests, libraries and modules is true, and its links work."""
+"""What the project says about its libraries and modules is true, and its links work."""
 
 from __future__ import annotations
 
@@ -9,31 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.runner import ALONE, INSTALLATION, PARTS, ROOT, SAMPLES, files_of, parse, steps_for
+from tests.runner import ROOT
 
 PACKAGES = ("fileserver", "raftnode", "statemachine")
 DOCUMENTS = (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))
-
-
-def files_run_by(*arguments: str) -> set[Path]:
-    run: set[Path] = set()
-    for step in steps_for(*parse([*arguments])):
-        program, *words = step.command
-        if program == "pytest":
-            named = {file for word in words if word.startswith("tests") for file in files_of(Path(word))}
-            ignored = [word.removeprefix("--ignore=") for word in words if word.startswith("--ignore=")]
-            run |= {file for file in named if not any(map(file.is_relative_to, ignored))}
-    return run
-
-
-def test_the_runner_leaves_out_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(ROOT)
-    everything = {*files_of(Path("tests"))}
-    assert files_run_by("all") == files_run_by("thorough") | files_run_by("evidence") == everything
-    evidence = (*ALONE, INSTALLATION, PARTS["stage5"], PARTS["lab"])
-    assert everything - files_run_by("thorough") == {file for each in evidence for file in files_of(Path(each))}
-    assert files_run_by() - files_run_by("thorough") == {file for each in SAMPLES for file in files_of(Path(each))}
-    assert files_run_by() > files_run_by("thorough")
 
 
 def test_the_table_of_libraries_has_the_dependencies() -> None:
@@ -100,6 +79,7 @@ def test_links_lead_to_pages_and_headings_that_exist() -> None:
     assert not broken, "\n".join(broken)
 
 
+@pytest.mark.full
 def test_sources_name_pages_that_exist() -> None:
     sources = [each for package in PACKAGES for each in (ROOT / package).rglob("*.py")]
     for source in (*sources, *ROOT.glob("deploy/*/*"), *filter(Path.is_file, ROOT.glob("bin/*"))):

@@ -11,6 +11,8 @@ import pytest
 
 from tests.support.checkouts import add_environment, small_checkout
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def root(tmp_path):

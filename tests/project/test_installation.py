@@ -1,6 +1,7 @@
 """Install the package with pip, next to python-statemachine, and use it.
 
-These tests install packages from the index that pip is configured to use. ``bin/test evidence`` runs them.
+These tests install packages from the index that pip is configured to use. CI always installs the wheel, and
+the other tests are evidence.
 """
 
 import os
@@ -21,7 +22,7 @@ from packaging.requirements import Requirement
 from tests.support.ports import reserve
 from tests.support.processes import Process
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 ROOT = Path(__file__).resolve().parents[2]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROGRAM = Path(__file__).with_name("installed_program.py")
@@ -100,6 +101,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return next(directory.iterdir())
 
 
+@pytest.mark.evidence
 def test_a_wheel_and_python_statemachine_work_together(wheel: Path, tmp_path: Path) -> None:
     """They are installed in either order, and each can be removed."""
     environment = tmp_path / "environment"
@@ -124,6 +126,7 @@ def test_the_extra_dev_has_the_tools_of_the_dependency_group(wheel: Path) -> Non
     assert {each.name for each in extra} == {Requirement(each).name for each in SETTINGS["dependency-groups"]["dev"]}
 
 
+@pytest.mark.evidence
 @pytest.mark.skipif(not shutil.which("uv"), reason="uv isn't installed")
 def test_uv_runs_the_tests_and_leaves_a_clone_clean(tmp_path: Path) -> None:
     if not succeeds("git", "clone", ROOT, tmp_path):
@@ -134,6 +137,7 @@ def test_uv_runs_the_tests_and_leaves_a_clone_clean(tmp_path: Path) -> None:
     assert not (tmp_path / ".venv-quintet").exists(), "the tests need no second installation"
 
 
+@pytest.mark.evidence
 def test_the_installer(tmp_path: Path) -> None:
     """bin/install installs the locked versions for everybody, can be repeated, and a failed upgrade changes nothing."""
     checkout, prefix, on_path = tmp_path / "checkout", tmp_path / "opt", tmp_path / "bin"
@@ -160,6 +164,7 @@ def test_the_installer(tmp_path: Path) -> None:
     run(on_path / "quintet-fs", "--version")
 
 
+@pytest.mark.evidence
 def test_a_source_distribution_has_the_manual(tmp_path: Path) -> None:
     environment = tmp_path / "environment"
     run(sys.executable, "-m", "venv", "--without-pip", environment)
@@ -171,6 +176,7 @@ def test_a_source_distribution_has_the_manual(tmp_path: Path) -> None:
     assert {str(page.relative_to(ROOT)) for page in ROOT.glob("docs/*.md")} <= files
 
 
+@pytest.mark.evidence
 def test_a_git_url_and_an_editable_installation(tmp_path: Path) -> None:
     if not succeeds("git", "ls-remote", f"file://{ROOT}", "HEAD"):
         pytest.skip("git can't clone this checkout")
@@ -207,6 +213,7 @@ def test_a_users_tests_have_correct_types_and_pass(lowest: Path, tmp_path: Path)
     assert "2 passed" in run(target, "-m", "pytest", "-q", "--strict-markers", TYPED_PROGRAM.name, cwd=tmp_path)
 
 
+@pytest.mark.evidence
 @pytest.mark.parametrize(
     "tests",
     [

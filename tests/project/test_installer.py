@@ -10,6 +10,8 @@ from bin._make_environment import this_python
 from tests.support.clusters import ROOT
 from tests.support.processes import Process
 
+pytestmark = pytest.mark.full
+
 
 def environments(directory: Path, *names: str) -> list[Path]:
     for name in names:

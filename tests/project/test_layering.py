@@ -158,6 +158,7 @@ def findings(package: str, is_allowed: object) -> list[str]:
     ]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("package", LAYERS)
 def test_no_import_points_back(package: str) -> None:
     later = {*LAYERS[LAYERS.index(package) + 1 :], "tests", "bin"}

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from fileserver.protocol.grammar import RULES
 from tests.project.reference_pages import HOW_TO_UPDATE, PAGES, PYTHON_NAME, REFERENCE, sections_about
 from tests.runner import ROOT
@@ -27,6 +29,7 @@ def test_the_index_lists_every_page() -> None:
     assert {*DOCS.rglob("*.md")} - listed == {DOCS / name for name in (*MOVED, "README.md")}
 
 
+@pytest.mark.full
 def test_the_generated_pages_are_current(tmp_path: Path) -> None:
     # In this process, other tests may have adapted the help to the names of installed programs.
     subprocess.run([sys.executable, "-m", "tests.project.reference_pages", tmp_path], cwd=ROOT, check=True)

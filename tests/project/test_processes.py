@@ -7,9 +7,10 @@ from threading import Event
 
 import pytest
 
-from tests.runner import Step, run_all
-from tests.runner import pytest as pytest_command
+from tests.runner import Step, pytest_command, run_all
 from tests.support.processes import Process, run_with_limit
+
+pytestmark = pytest.mark.full
 
 FAILS_ONCE = """
 from pathlib import Path
@@ -70,6 +71,6 @@ def test_a_test_that_fails_only_the_first_time_fails_the_run(
     """A race looks exactly like that."""
     (tmp_path / "test_flaky.py").write_text(FAILS_ONCE)
     monkeypatch.chdir(tmp_path)
-    assert run_all([Step("flaky", pytest_command(2))], seconds_max=100) == 1
+    assert run_all([Step("flaky", pytest_command(2)), Step("other", ["platform"])], seconds_max=100) == 1
     assert (tmp_path / "ran").exists()
     assert "test_flaky::test_flaky: assert False" in capfd.readouterr().out.partition("=== summary")[2]

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = [pytest.mark.core, pytest.mark.covered]
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Known when this folder is named on the command line."""

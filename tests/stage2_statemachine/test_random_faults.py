@@ -18,6 +18,8 @@ from statemachine.interface.options import Options
 from tests.stage2_statemachine.harness import MS, Cluster, Weather
 from tests.support.effort import first
 
+pytestmark = pytest.mark.no_cover
+
 SEEDS = 75
 STEPS = 60
 OPTIONS = Options(

@@ -12,6 +12,8 @@ from tests.stage2_statemachine.harness import MS, Cluster
 from tests.stage2_statemachine.test_random_faults import OPTIONS, disturb, recover, weather_of, work
 from tests.support.effort import first
 
+pytestmark = pytest.mark.no_cover
+
 SERVERS = range(1, 8)
 
 

@@ -20,13 +20,15 @@ from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster
 from tests.support.effort import effort
 from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
+pytestmark = pytest.mark.full
+
 _FIGURE = "figure"
 RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439", "0.4.0": "aa5ff649", "0.5.0": "2135a4dd"}
 """The commit of each."""
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
-    """Let ``bin/test`` run each check with one kind of client. The kinds share their core, so they can take turns."""
+    """Make each check `slow` for all kinds of client but one. The kinds share their core, so they can take turns."""
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
     turn = zlib.crc32(item.originalname.encode())
     for fixture, kinds in (("make_client", KINDS), ("run", KINDS[1:])):

@@ -40,6 +40,8 @@ from tests.stage5_evidence.crash_images.plan import (
 from tests.stage5_evidence.crash_images.recorder import Kind, Operation, Promise, Recorder, image_of
 from tests.stage5_evidence.crash_images.scenarios import SCENARIOS
 
+pytestmark = pytest.mark.computing
+
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_every_crash_image_recovers_with_all_acknowledged_data(name: str) -> None:

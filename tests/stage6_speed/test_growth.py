@@ -10,6 +10,8 @@ from fileserver.lab.bench.measurements.growth import GROWTH
 from fileserver.lab.bench.measurements.put import put
 from fileserver.lab.bench.measurements.rounds import MeasureOptions
 
+pytestmark = [pytest.mark.evidence, pytest.mark.alone]
+
 OPTIONS = MeasureOptions(seconds=1.0, rounds=1, servers=3, tell=print)
 
 

@@ -13,6 +13,8 @@ from tests.stage2_statemachine import states
 from tests.stage2_statemachine.states import accept, receive, save_all, saved, step
 from tests.stage6_speed.counting import lines_run, peak_bytes
 
+pytestmark = pytest.mark.quick
+
 SHORT, LONG = 10, 100_000
 RATIO_MAX = 2
 ROUNDS = 9

@@ -2,12 +2,16 @@
 
 from io import BytesIO
 
+import pytest
+
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from tests.stage6_speed.counting import lines_run
+
+pytestmark = pytest.mark.quick
 
 
 def test_a_snapshot_encodes_the_history_of_plain_writes_by_column():

@@ -13,6 +13,8 @@ from fileserver.model.commands import Write
 from tests.stage6_speed.counting import lines_run
 from tests.support.fake_backend import Client, Server
 
+pytestmark = pytest.mark.quick
+
 FEW, MANY = 10, 300
 BATCHES, BATCH = 2, 64
 """The changes of 64 writers come together."""

@@ -26,12 +26,12 @@ def examples(thorough: int) -> int:
 
 
 def slow(*values: object) -> object:
-    """Return parameters of a test that ``bin/test`` leaves out."""
+    """Return parameters of a test that only ``bin/test thorough`` runs."""
     return pytest.param(*values, marks=pytest.mark.slow)
 
 
 def first(count: int, values: Iterable[object]) -> list[object]:
-    """Return parameters of a test, of which ``bin/test`` runs only the first ones."""
+    """Return parameters of a test, of which all but the first ones are `slow`."""
     return [
         value if number < count else slow(*value) if isinstance(value, tuple) else slow(value)
         for number, value in enumerate(values)

@@ -20,6 +20,8 @@ from tests.project.deploy.test_deployment import DEPLOY, local_command, objects
 from tests.support.clusters import program_environment
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 SERVICE: Final = DEPLOY / "systemd/quintet-backup.service"
 TIMER: Final = SERVICE.with_suffix(".timer")
 MANIFEST: Final = DEPLOY / "kubernetes/quintet-backup.yml"

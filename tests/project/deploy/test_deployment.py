@@ -26,6 +26,8 @@ from tests.support.clusters import program_command, program_environment
 from tests.support.processes import Process
 from tests.support.programs import awaited
 
+pytestmark = pytest.mark.full
+
 ROOT: Final = Path(__file__).resolve().parents[3]
 DEPLOY: Final = ROOT / "deploy"
 ALL_INTERFACES: Final = "*"

@@ -23,7 +23,11 @@ from tests.support.processes import Process
 from tests.support.systemd_machines import ENVIRONMENT, ROOT, Machine, Site, until
 
 DIRECTORY: Final = os.environ.get("QUINTET_MACHINES")
-pytestmark = [pytest.mark.skipif(not DIRECTORY, reason="QUINTET_MACHINES isn't set"), pytest.mark.timeout(0)]
+pytestmark = [
+    pytest.mark.evidence,
+    pytest.mark.skipif(not DIRECTORY, reason="QUINTET_MACHINES isn't set"),
+    pytest.mark.timeout(0),
+]
 MakeMachines = Callable[..., list[Machine]]
 HEALTHY: Final = "quintet.service is running and healthy"
 LOAD: Final = """

@@ -32,6 +32,8 @@ from tests.stage1_fileserver.store.store_commands import (
 )
 from tests.support.standalone import standalone_server
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 ORIGIN = Origin(*range(3, 3 + len(Origin._fields)))
 FILE = File(50, 900 * SECOND_US, 3, b"old", (("mode", "0600"),), 77, ORIGIN.packed)
 KEEP = propose(SetRule(b"", 1))

@@ -23,6 +23,8 @@ from tests.support.clusters import run_program
 from tests.support.gateway import MAX_FILE_BYTES, alone
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 
 def everything(client: Client) -> tuple:
     versions = versions_in(run(client.session.call(ListAllVersions(100))))

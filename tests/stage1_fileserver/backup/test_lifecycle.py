@@ -26,6 +26,8 @@ from tests.support import fake_backend
 from tests.support.clusters import run_program
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 SETTINGS = b'keep 1 0 0 0 0 0 0 0 s/\nlifecycle s/ {"id":"old","days":30,"noncurrent_days":30}\n'
 
 

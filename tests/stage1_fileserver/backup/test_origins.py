@@ -16,6 +16,8 @@ from tests.stage1_fileserver.backup.test_saving import Count
 from tests.support import fake_backend
 from tests.support.standalone import standalone_server
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 
 @pytest.mark.parametrize("size", [1, 300_000])
 def test_files_keep_their_identities_and_the_dates_of_their_renames(size):

@@ -47,6 +47,7 @@ async def test_a_backup_gives_up_in_the_end() -> None:
             await in_thread(lambda: save(client, BytesIO(), Count()))
 
 
+@pytest.mark.full
 async def test_a_large_file_is_saved_without_holding_it_in_memory(tmp_path: Path) -> None:
     content = bytes(range(256)) * (1 << 17)
     dump = b"DUMP 2 2\r\n" + FILE + b"FILE 2 %d 0 b\r\n%b\r\nEND\r\n" % (len(content), content)

@@ -29,6 +29,8 @@ from tests.stage1_fileserver.cli.syncing import exfat as exfat  # noqa: PLC0414 
 from tests.support.clusters import ROOT, program_command, program_environment
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 
 @contextmanager
 def new_cluster() -> Iterator[Client]:

@@ -107,6 +107,7 @@ def test_edits_and_renames_of_a_large_file_send_little(source, target, top, rela
             assert files_of(target, top) == files_of(source, top)
 
 
+@pytest.mark.full
 def test_large_transactions_arrive_as_one(source, target, top):
     write_many(source, top + "old/", 1100)
     with following(source, target, top) as standby:
@@ -200,6 +201,7 @@ def test_a_rule_without_room_in_the_standby_does_not_hold_up_the_files(source, t
     assert warnings == [f"the rule for {top!r} isn't copied: no room"]
 
 
+@pytest.mark.full
 def test_attributes_that_patches_remove_count_for_the_limit_of_a_transaction(source, target, top):
     names = [f"{top}{n}" for n in range(7)]
     attributes = dict.fromkeys(map("".join, product(ascii_letters + digits, repeat=2)), "")
@@ -233,6 +235,7 @@ def test_an_empty_source_deletes_only_what_it_is_known_to_have_had(source, targe
     assert not target.exists(top + "a")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("keeps_lock", [False, True])
 def test_a_new_source_deletes_nothing_although_a_program_has_used_it(source, target, top, keeps_lock):
     write_many(source, top, 3), source.write(top + "lock", "1")
@@ -312,6 +315,7 @@ def _change_randomly(client, top, chance):
             change(name, *arguments)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("seed", "history_bytes"), [(1, 64 << 20), (2, 300_000)])
 def test_the_standby_only_ever_shows_instants_of_the_source_in_their_order(servers, top, seed, history_bytes):
     """Meanwhile the standby is restarted, its connections are cut, and the history moves on."""

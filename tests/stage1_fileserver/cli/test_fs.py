@@ -26,6 +26,7 @@ def test_fs_preserves_any_bytes(fs: Run) -> None:
     assert fs("read", "fs/binary").stdout == content + b"more"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("content", "is_text"),
     [
@@ -92,6 +93,7 @@ def test_fs_accepts_only_plain_times(number: str) -> None:
     assert (done.returncode, f"{number!r} is not a number" in done.stderr.decode()) == (2, True)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "command", first(2, [["read", "fs/full"], ["stat", "fs/full"], ["list"], ["status"], ["status", "--json"]])
 )
@@ -104,6 +106,7 @@ def test_fs_has_an_exit_status_for_output_that_cannot_be_written(fs: Run, alone:
         assert one_line(done)
 
 
+@pytest.mark.full
 def test_fs_writes_nothing_when_its_input_cannot_be_read(fs: Run, alone: Address) -> None:
     for redirection, why in (("<&-", "standard input is closed"), ("0>/dev/null", "standard input: ")):
         done = redirected(redirection, "fileserver.cli.fs", "--servers", str(alone), "write", "fs/unread")
@@ -112,6 +115,7 @@ def test_fs_writes_nothing_when_its_input_cannot_be_read(fs: Run, alone: Address
     assert fs("stat", "fs/unread").returncode == 1
 
 
+@pytest.mark.full
 def test_fs_prints_no_error_when_its_reader_exits(fs: Run, alone: Address) -> None:
     fs("write", "fs/pipe", "x")
     done = redirected("| true", "fileserver.cli.fs", "--servers", str(alone), "stat", "fs/pipe")

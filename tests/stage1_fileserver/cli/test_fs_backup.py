@@ -28,6 +28,7 @@ def other() -> Iterator[Address]:
         yield address
 
 
+@pytest.mark.full
 def test_a_copy_has_contents_and_expiry(fs: Run, other: Address) -> None:
     for number in range(20):
         fs("write", f"copy/{number:02}", f"content {number}")
@@ -80,6 +81,7 @@ def test_a_backup_is_not_overwritten_by_accident(fs: Run, tmp_path: Path) -> Non
     assert path.read_bytes() != content
 
 
+@pytest.mark.full
 def test_a_backup_that_cannot_be_written(fs: Run, alone: Address, tmp_path: Path) -> None:
     fs("write", "backup/large", content=LARGE)
     done = program("fs", "--servers", str(alone), "backup", tmp_path / "missing" / "backup")
@@ -106,6 +108,7 @@ def test_an_interrupted_backup_leaves_nothing_behind(fs: Run, tmp_path: Path, nu
     assert [*tmp_path.iterdir()] == []
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("arguments", [("restore", "b", "--only", "t/"), ("get", "t/", "out")])
 def test_a_signal_is_no_success_for_the_first_process_of_a_container(
     tmp_path: Path, arguments: tuple[str, ...]

@@ -12,6 +12,8 @@ from fileserver.backup.series import locked_series
 from tests.support.programs import Run, invoke, one_line
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 LARGE = os.urandom(300_000)
 
 

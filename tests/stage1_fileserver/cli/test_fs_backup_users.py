@@ -15,6 +15,8 @@ from fileserver.config import Address
 from tests.support.programs import Run, invoke, one_line, program, redirected
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def root(alone: Address, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:

@@ -63,6 +63,7 @@ def test_no_other_program_is_needed(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert names(invoke("fs", "certificates", tmp_path / "new", "--client", "anna").stdout) == ["ca.pem", "anna.pem"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("key", ["ec -pkeyopt ec_paramgen_curve:prime256v1", "rsa:2048", "ed25519"])
 def test_an_authority_that_openssl_has_made_keeps_signing(key: str, tmp_path: Path) -> None:
     command = f"openssl req -x509 -newkey {key} -nodes -subj /CN=old -keyout ca.key -out ca.pem"

@@ -53,6 +53,7 @@ def type_lines(shell, directory, environment, setup, lines):
     return shown.decode()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("shell", first(1, SHELLS))
 def test_tab_completes_commands_and_names(shell, alone, tmp_path, pytestconfig):
     if shutil.which(shell) is None:

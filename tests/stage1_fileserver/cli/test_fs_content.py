@@ -9,6 +9,8 @@ import pytest
 from fileserver.config import Address
 from tests.support.programs import Run, one_line, redirected, typed
 
+pytestmark = pytest.mark.full
+
 HINT = "Type the content, then press ^D.\n"
 CHANGES = pytest.mark.parametrize("change", [["write", "in/x"], ["append", "in/x"], ["cas", "in/x", "{version}"]])
 

@@ -12,6 +12,8 @@ from fileserver.client import Client, name_of
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
 from tests.support.programs import one_line
 
+pytestmark = pytest.mark.full
+
 TREE = ("a/b/b/x", "a/b/x", "a/e/", "a/x", "a2/x", "d/y", "f", "g h", "g%20h")
 
 

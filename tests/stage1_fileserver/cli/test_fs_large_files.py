@@ -21,6 +21,8 @@ from tests.support.processes import Process
 from tests.support.programs import Run, invoke
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 MIB = 1 << 20
 LARGE = random.Random(1).randbytes(MIB) * 20 + b"end"
 

@@ -22,6 +22,8 @@ from fileserver.config import Address
 from tests.support.processes import Process
 from tests.support.programs import Run, one_line
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize(
     ("command", "status"),

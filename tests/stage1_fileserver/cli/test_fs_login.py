@@ -19,6 +19,8 @@ from raftnode.network.tls.files import TlsFiles
 from tests.support.programs import Run, invoke, one_line
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture(autouse=True)
 def stored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

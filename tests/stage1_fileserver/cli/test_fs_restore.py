@@ -18,6 +18,8 @@ from tests.support.processes import Process
 from tests.support.programs import Run, invoke, on_terminal, one_line, program
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.full
+
 LARGE = os.urandom(2**20)
 FILES = 1200
 """More than go into one batch."""

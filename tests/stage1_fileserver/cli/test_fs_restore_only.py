@@ -95,6 +95,7 @@ def names_in(client: Client) -> list[str]:
     return [it.text_name for it in client.list()]
 
 
+@pytest.mark.full
 def test_a_folder_comes_back_with_its_attributes_and_nothing_else_changes(only: Run, client: Client) -> None:
     client.write("docs/newer", b"mine")
     done = only("docs/")
@@ -107,6 +108,7 @@ def test_a_folder_comes_back_with_its_attributes_and_nothing_else_changes(only: 
     assert client.list() == before
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("words", "names"),
     [
@@ -149,6 +151,7 @@ def test_mistakes_are_explained(fs: Run, backups: Path, client: Client, words: s
     assert (done.returncode, advice in done.stderr.decode(), names_in(client)) == (status, True, [])
 
 
+@pytest.mark.full
 def test_different_files_are_replaced_only_when_asked(only: Run, client: Client) -> None:
     client.write("docs/a", b"tan", attributes={"colour": "red", "mode": "0100600"})
     client.write("docs/a.old", b"older", expires_in_seconds=1000)
@@ -168,6 +171,7 @@ def test_different_files_are_replaced_only_when_asked(only: Run, client: Client)
     assert not client.info("docs/a.old").expires_in_seconds
 
 
+@pytest.mark.full
 def test_times_to_live_and_the_flags_of_memcached_come_back(only: Run, client: Client, alone: Address) -> None:
     assert only("cache/").returncode == 0
     assert [(it.text_name, round(it.expires_in_seconds, -3)) for it in client.list()] == [
@@ -178,6 +182,7 @@ def test_times_to_live_and_the_flags_of_memcached_come_back(only: Run, client: C
     assert only("cache/").stdout == b"0 restored, 2 unchanged\n"
 
 
+@pytest.mark.full
 def test_a_name_becomes_both_a_file_and_a_folder_only_if_it_was(only: Run, client: Client) -> None:
     client.write("docs/a/inner", b"")
     client.write("sub", b"")
@@ -194,6 +199,7 @@ def test_a_path_that_would_be_too_long_fails_alone(only: Run, client: Client) ->
     assert (done.returncode, b"shorter --into" in done.stderr, names_in(client)) == (5, True, ["x" * 1024])
 
 
+@pytest.mark.full
 def test_a_pipe(backups: Path, client: Client, alone: Address) -> None:
     piped = partial(program, "fs", "--servers", str(alone), "restore", "-", "--only", "docs/")
     content = (backups / "file").read_bytes()
@@ -219,6 +225,7 @@ def test_damaged_content_is_never_written_and_holds_back_nothing_else(
     assert files_of(client) == intact | {"docs/large": (b"mine", {})}
 
 
+@pytest.mark.full
 def test_a_full_quota_stops_the_restore_and_a_second_run_continues(fs: Run, only: Run, client: Client) -> None:
     fs("quota", "many/", "--files", "510")
     done = only("many/")
@@ -229,6 +236,7 @@ def test_a_full_quota_stops_the_restore_and_a_second_run_continues(fs: Run, only
     assert client.read("many/519").content == b"519"
 
 
+@pytest.mark.full
 def test_a_user_needs_only_the_permission_to_write_and_a_rule_keeps_what_is_replaced(
     backups: Path, tmp_path: Path
 ) -> None:
@@ -278,6 +286,7 @@ def test_a_concurrent_write_is_never_replaced(
     assert report.counts["failed" if overwrites else "skipped"] == 1
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_large_content_is_streamed_and_arrives_whole_or_not_at_all(
     backup: Path, client: Client, alone: Address, is_interrupted: bool

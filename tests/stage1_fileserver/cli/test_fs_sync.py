@@ -34,6 +34,8 @@ from tests.support.programs import Run, awaited, invoke, typed
 from tests.support.trees import contents, described, make_files, make_real_tree
 from tests.support.without_raft import Server, server_without_raft
 
+pytestmark = pytest.mark.full
+
 # ruff: noqa: F811
 
 

@@ -48,6 +48,7 @@ def unprivileged(running: Server, *arguments: str) -> subprocess.CompletedProces
     return subprocess.run([*plain, *command_for(running, *arguments)], capture_output=True, check=False)
 
 
+@pytest.mark.full
 @needs_strace
 @pytest.mark.parametrize("count", [1, 200])
 def test_content_is_flushed_before_it_gets_its_name(fs: Run, running: Server, client: Client, count: int) -> None:
@@ -74,6 +75,7 @@ def test_content_is_flushed_before_it_gets_its_name(fs: Run, running: Server, cl
     assert len(flushes) < 30 or all(call == "fsync" for call, _ in flushes), "they are grouped where that is possible"
 
 
+@pytest.mark.full
 @needs_strace
 def test_a_failed_flush_keeps_the_old_content(fs: Run, running: Server, client: Client) -> None:
     old = {str(number): b"old" for number in range(40)}
@@ -116,6 +118,7 @@ def test_a_lost_write_is_noticed_although_another_program_has_heard_of_it(
     assert contents(Path("out")) == old
 
 
+@pytest.mark.full
 @needs_strace
 def test_refused_modes_and_times_are_reported_once(fs: Run, running: Server) -> None:
     files = {"a": b"1", "d/b": b"2", "secret": b"3"}
@@ -143,6 +146,7 @@ def test_a_replaced_file_keeps_its_owner_and_group(fs: Run, client: Client) -> N
         assert (Path("out/key").lstat().st_uid, Path("out/key").lstat().st_gid) == (4321, 4322)
 
 
+@pytest.mark.full
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_another_group_does_not_get_the_permissions_of_a_lost_one(fs: Run, running: Server, client: Client) -> None:
     make_files(Path("out"), {"key": b"old"})
@@ -171,6 +175,7 @@ def test_a_replaced_file_keeps_its_access_control_list(fs: Run, client: Client) 
     assert os.getxattr("out/key", "system.posix_acl_access") == acl
 
 
+@pytest.mark.full
 def test_single_files_need_no_permission_to_list_their_directory(fs: Run, running: Server) -> None:
     make_files(Path("private"), {"key": b"x"})
     Path("private").chmod(0o300)
@@ -180,6 +185,7 @@ def test_single_files_need_no_permission_to_list_their_directory(fs: Run, runnin
     assert Path("private/copy").read_bytes() == b"x"
 
 
+@pytest.mark.full
 def test_an_unreadable_source_deletes_nothing(fs: Run, running: Server, client: Client) -> None:
     make_files(Path("in"), {"f": b"x"})
     write(client, {"t/f": b"x"})
@@ -187,6 +193,7 @@ def test_an_unreadable_source_deletes_nothing(fs: Run, running: Server, client: 
     assert (unprivileged(running, "put", "in", "t/", "--delete").returncode, paths(client)) == (2, ["t/f"])
 
 
+@pytest.mark.full
 def test_read_only_directories_are_filled_and_stay_read_only(fs: Run, running: Server, client: Client) -> None:
     client.write("t/d/", b"", attributes={"mode": "40555"})
     for name in ("first", "second"):
@@ -236,6 +243,7 @@ def test_a_trip_over_exfat_changes_no_mode_and_loses_no_link(fs: Run, exfat: Pat
     assert modes("out") == modes("in")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("name", "mode"), [("unreadable", 0), ("bad\udcff", 0o755)])
 def test_put_keeps_the_only_copy_of_what_was_renamed(
     fs: Run, running: Server, client: Client, name: str, mode: int

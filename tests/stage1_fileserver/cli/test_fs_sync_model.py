@@ -27,6 +27,8 @@ from tests.support.effort import examples, first
 from tests.support.programs import invoke
 from tests.support.without_raft import Server
 
+pytestmark = pytest.mark.full
+
 # ruff: noqa: F811
 
 EXAMPLES = int(os.environ.get("SYNC_EXAMPLES", "0"))

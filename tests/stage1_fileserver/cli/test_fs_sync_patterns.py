@@ -16,6 +16,7 @@ LINES = ".env\n\n# a comment with a [\n*.log\n!keep.log"
 FILES = {".env": b"", "a.log": b"", "keep.log": b""}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("top", ["{}/app/", "app/", "app//", "~/app/", "$HOME/app/", "{}/alias/", "t/"])
 def test_a_whole_path_excludes_what_it_names(fs, client, tmp_path, monkeypatch, top):
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -50,6 +51,7 @@ def test_accents_match_as_macos_stores_them(fs, client):
     assert paths(client) == ["t/x"]
 
 
+@pytest.mark.full
 def test_accents_match_in_a_locale_without_them(fs, running, client, monkeypatch):
     make_files(Path(), {"app/cl\u00e9": b"", "app/\u00fc/a": b"", "app/x": b"", "ignored": "\u00fc/a".encode()})
     for key, value in {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}.items():
@@ -113,6 +115,7 @@ def test_a_pattern_that_matches_keeps_its_meaning(fs, client):
     assert paths(client) == ["t/app/", "t/key"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("pattern", "meant"),
     [

@@ -45,6 +45,7 @@ SHOWN = {
 }
 
 
+@pytest.mark.full
 def test_a_terminal_shows_paths_that_every_command_finds(fs, client, screen):
     for path in SHOWN:
         client.write(name_of(f"t/{path}"), path)

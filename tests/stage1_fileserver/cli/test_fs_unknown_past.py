@@ -57,6 +57,7 @@ WITHOUT_CACHE = {"prices": b"good", "my orders/1": b"good", "cache/page": b"bad"
 ALL_KNOWN = WITHOUT_CACHE | {"cache/quiet": b"good"}
 
 
+@pytest.mark.full
 def test_unknown_files_are_named_and_nothing_changes(do, client):
     good = damage(client, "named")
     for line in "ls named", "get named/ out", "revert -r named", "revert -rn named/", "revert -r named --exclude gone":
@@ -122,6 +123,7 @@ def test_a_date_never_takes_an_unknown_file_for_a_newer_one(do, client):
     assert contents(client, "date") == {"quiet": b"good", "busy": b"bad"}
 
 
+@pytest.mark.full
 def test_files_stay_even_if_there_are_too_many_to_remember_their_names(do, client):
     client.keep("many/")
     do("keep many/tmp/ --leave-out")

@@ -201,6 +201,7 @@ def test_get_and_ls_show_a_folder_that_is_gone(ok, client, tmp_path):
     assert (tmp_path / "two/run").read_bytes() == b"x" * 300_000
 
 
+@pytest.mark.full
 def test_an_unknown_past_is_refused_before_anything_changes(fs, client, tmp_path):
     first = client.write("gap/f", "1")
     client.write("gap/f", "2")
@@ -243,6 +244,7 @@ def test_reverting_a_folder_can_be_tried_and_undone(fs, ok, client):
     assert fs("revert", "-r", "retypo", "--at", empty).returncode == 1
 
 
+@pytest.mark.full
 def test_a_large_folder_is_reverted_in_parts(fs, client):
     client.keep("big/")
     then = client.write("big/kept", "old")
@@ -293,6 +295,7 @@ def test_keep_warns_of_a_prefix_that_protects_nothing(fs, client, prefix):
     client.stop_keeping(prefix)
 
 
+@pytest.mark.full
 def test_purge(fs, ok, client):
     client.keep("p")
     first, second, current = (client.write("p2", content) for content in "abc")
@@ -348,6 +351,7 @@ def test_a_mirror_ignores_the_deletion_of_a_missing_file(client):
         assert (len(mirror), dict(mirror)) == (1, {"mirror/f": b"x"})
 
 
+@pytest.mark.full
 def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     rules, past, mistake, investigation, recovery = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
@@ -392,6 +396,7 @@ def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
             root.users.remove_all()
 
 
+@pytest.mark.full
 def test_versions_says_where_those_before_a_rename_are(fs, client):
     client.write("unkept/a", "x")
     client.rename("unkept/a", "unkept/b")

@@ -19,6 +19,8 @@ from fileserver.host.tls_acceptor import NEEDS_TLS
 from fileserver.model.errors import Reason
 from fileserver.model.problems import with_problems
 
+pytestmark = pytest.mark.full
+
 ROOT = Path(__file__).resolve().parents[3]
 
 

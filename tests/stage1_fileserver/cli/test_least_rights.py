@@ -12,6 +12,8 @@ from fileserver.client import Client, DeniedError, NoSuchFileError
 from tests.support.programs import invoke
 from tests.support.without_raft import Server, server_without_raft
 
+pytestmark = pytest.mark.full
+
 PRIVATE = {"mode": "0100600", "uid": "7"}
 
 

@@ -22,6 +22,7 @@ ROOT = Path(__file__).resolve().parents[3]
 PROGRAMS = ("start_cluster", "fileserver", "fs", "bench")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_help_explains_each_program(name: str) -> None:
     done = program(name, "--help")
@@ -35,6 +36,7 @@ def test_help_explains_each_command_of_fs(command: str) -> None:
     assert invoke("fs", command, "--help").stdout.decode().startswith(f"Usage: bin/fs {command}")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("path", sorted(ROOT.glob("bin/[!_]*")), ids=lambda path: path.name)
 def test_every_program_prints_its_version(path: Path, tmp_path: Path) -> None:
     is_for_developers = path.name in ("lock", "test")
@@ -188,6 +190,7 @@ def test_torture_without_faults_must_be_requested_explicitly() -> None:
     assert "none: no faults" in done.stderr.decode().splitlines()[-1]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("status", "module", "arguments"),
     [
@@ -204,6 +207,7 @@ def test_output_that_cannot_be_written_is_reported_in_one_line(status: int, modu
     assert (done.returncode, one_line(done)) == (status, "No space left on device")
 
 
+@pytest.mark.full
 def test_a_closed_output_is_reported_in_one_line() -> None:
     done = redirected(">&-", "fileserver.cli.fs", "--help")
     assert (done.returncode, one_line(done)) == (6, "standard output is closed")

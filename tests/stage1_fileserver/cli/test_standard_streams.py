@@ -15,6 +15,8 @@ from fileserver.cli.fileserver import until_stopped
 from fileserver.host import shutdown
 from tests.support.ports import free_cluster
 
+pytestmark = pytest.mark.full
+
 
 def in_shell(command: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
     """Run a shell's command, in which `"$@"` is our Python with those arguments."""

@@ -10,7 +10,7 @@ from fileserver import client as library
 from fileserver.client import Client
 from tests.support.scripted_server import Script, in_thread, scripted
 
-pytestmark = pytest.mark.usefixtures("every_kind")
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
 
 NOBODY = "127.0.0.1:1"
 

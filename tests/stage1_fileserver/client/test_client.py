@@ -77,6 +77,7 @@ async def test_missing_file(client: Client) -> None:
     await in_thread(conversation)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", [b"", b"x" * 1025, " " * 1025, b"\xff", b"a\xc3", "\udcff"])
 async def test_invalid_names(client: Client, name: bytes | str) -> None:
     def conversation() -> None:
@@ -109,6 +110,7 @@ async def test_content_over_the_limit(nursery: trio.Nursery) -> None:
     await in_thread(conversation)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "reply",
     [

@@ -18,6 +18,8 @@ from fileserver.client.core import connection
 from fileserver.config import Address
 from tests.support.scripted_server import HEALTHY, in_thread
 
+pytestmark = pytest.mark.full
+
 
 class EchoServer:
     """A server that replies to ``stat <number>`` with that number, as soon as `at_a_time` requests are waiting."""

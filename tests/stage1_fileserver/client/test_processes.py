@@ -10,6 +10,8 @@ from fileserver.client import Address, Client, File, ListedFile
 from fileserver.config import ConfigError
 from tests.support.scripted_server import Script, in_thread, scripted
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize(
     "error",

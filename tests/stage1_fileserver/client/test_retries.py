@@ -17,7 +17,7 @@ from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address
 from tests.support.scripted_server import HEALTHY, HastyServer, Script, SlowServer, in_thread, scripted
 
-pytestmark = pytest.mark.usefixtures("every_kind")
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
 
 NO_LEADER = b'STATUS 16\r\n{"leader": null}\r\n'
 DISKS_FULL = b'STATUS 32\r\n{"leader": 1, "read_only": true}\r\n'

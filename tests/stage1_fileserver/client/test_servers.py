@@ -14,7 +14,7 @@ from fileserver.client.core import retries
 from fileserver.client.drivers import lookups
 from tests.support.scripted_server import Script, in_thread, scripted
 
-pytestmark = pytest.mark.usefixtures("every_kind")
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
 
 FOUND = b"STAT 3 2 0\r\n"
 

@@ -16,7 +16,7 @@ from fileserver.client import Address, Client, File
 from fileserver.client.core import retries
 from tests.support.scripted_server import HEALTHY
 
-pytestmark = pytest.mark.usefixtures("every_kind")
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
 
 TIMEOUT_SECONDS = 0.6
 LARGE = bytes(range(256)) * (12 << 10)

@@ -14,7 +14,7 @@ from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.support.scripted_server import Script, in_thread, scripted
 
-pytestmark = pytest.mark.usefixtures("every_kind")
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
 
 
 @pytest.fixture

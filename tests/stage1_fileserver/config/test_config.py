@@ -25,6 +25,8 @@ from fileserver.config import (
 from fileserver.config.addresses import parse_hosts, resolve
 from raftnode.network.tls.files import TlsFiles
 
+pytestmark = pytest.mark.covered
+
 Document = dict[str, Any]
 
 

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.full
+
 SCRIPT = """
 import sys, threading
 from pathlib import Path

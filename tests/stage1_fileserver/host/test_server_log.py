@@ -9,6 +9,8 @@ import pytest
 
 from fileserver.host import server_log
 
+pytestmark = pytest.mark.full
+
 
 def test_a_line_has_time_level_context_and_fields(tmp_path: Path) -> None:
     path = tmp_path / "server.log"

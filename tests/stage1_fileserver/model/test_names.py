@@ -27,6 +27,7 @@ def test_only_an_ambiguous_percent_sign_is_escaped(path: bytes, name: bytes) -> 
     assert (name_of(path), path_of(name)) == (name, path)
 
 
+@pytest.mark.full
 @given(paths)
 @settings(max_examples=examples(500))
 def test_a_path_survives_escaping(path: bytes) -> None:

@@ -48,6 +48,7 @@ database = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=90)
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", TAKE)
 def test_eight_processes_count_under_a_lock_while_signals_arrive(a: Path, b: Path, kind: str) -> None:
     (a / "count").write_bytes(b"0")
@@ -76,6 +77,7 @@ def test_a_signal_ends_the_wait_for_a_lock(a: Path, b: Path, number: int) -> Non
         fcntl.flock(holder, fcntl.LOCK_EX)  # The waiter hasn't got the lock afterwards.
 
 
+@pytest.mark.full
 def test_the_end_of_a_mount_ends_the_wait_for_a_lock(a: Path, folder: str, make_mount: MakeMount) -> None:
     mount = make_mount(folder).ready()
     with (a / "lock").open("w") as holder:
@@ -141,6 +143,7 @@ def rows_in(path: Path) -> list[tuple[object]] | None:
             return None
 
 
+@pytest.mark.full
 def test_wal_serves_one_machine_at_a_time_and_survives_a_killed_writer(a: Path, b: Path) -> None:
     with in_mid_commit(a / "database"):
         assert rows_in(a / "database") == [("committed",)]
@@ -156,6 +159,7 @@ def test_a_second_process_of_the_machine_goes_on_when_a_wal_writer_dies(a: Path)
     assert rows_in(a / "database") == [("committed",), ("later",)]
 
 
+@pytest.mark.full
 def test_a_machine_that_was_refused_wal_can_switch_to_a_journal_later(a: Path, b: Path) -> None:
     with in_mid_commit(a / "database"):
         assert rows_in(b / "database") is None
@@ -166,6 +170,7 @@ def test_a_machine_that_was_refused_wal_can_switch_to_a_journal_later(a: Path, b
         assert rows_in(a / "database") == [("committed",), ("later",)]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("journal", ["DELETE", "TRUNCATE"])
 def test_two_writers_on_each_of_two_machines_lose_no_commit(a: Path, b: Path, journal: str) -> None:
     with closing(sqlite3.connect(a / "database")) as database:

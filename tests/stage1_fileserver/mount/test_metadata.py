@@ -31,6 +31,7 @@ def stored_owner(client: Client, name: str) -> tuple[str | None, str | None]:
     return attributes.get("uid"), attributes.get("gid")
 
 
+@pytest.mark.full
 def test_chown_stores_even_the_user_of_the_mount(a: Path, client: Client, folder: str) -> None:
     with (a / "file").open("wb") as file:
         assert stored_owner(client, f"{folder}file") == (None, None)
@@ -78,6 +79,7 @@ def times_of(path: Path) -> tuple[int, int]:
     return status.st_mtime_ns, status.st_ctime_ns
 
 
+@pytest.mark.full
 def test_the_next_mount_shows_when_entries_were_changed(make_mount: MakeMount, client: Client, folder: str) -> None:
     names = ["create", "mkdir", "symlink", "unlink", "rmdir", "from", "to", "chmod", "set"]
     for name in [*(f"{name}/" for name in names), "unlink/x", "rmdir/x/", "from/x"]:

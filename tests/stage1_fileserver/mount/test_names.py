@@ -18,6 +18,7 @@ def names_in(client, folder):
     return [each.name.decode().removeprefix(folder) for each in client.list(folder)]
 
 
+@pytest.mark.full
 def test_unsaved_writes_never_reach_the_file_that_has_replaced_theirs(a, client, folder):
     with open(a / "file", "wb", buffering=0) as old:
         old.write(b"old and longer")
@@ -61,6 +62,7 @@ def test_an_unlinked_file_works_until_it_is_closed(a, b):
     assert (a / "file").read_bytes() == b"another"
 
 
+@pytest.mark.full
 def test_a_name_that_is_replaced_all_the_time_can_always_be_opened(a, client, folder):
     client.write(f"{folder}current", b"0" * 10)
     done = Event()
@@ -81,6 +83,7 @@ def test_a_name_that_is_replaced_all_the_time_can_always_be_opened(a, client, fo
     assert numbers == sorted(numbers)
 
 
+@pytest.mark.full
 def test_only_one_machine_wins_the_same_rename(a, b):
     jobs, barrier = [f"job-{number}" for number in range(30)], Barrier(2)
     for job in jobs:
@@ -136,6 +139,7 @@ def leaves(client, folder):
     return leaves
 
 
+@pytest.mark.full
 def test_a_listing_follows_a_rename_by_another_machine(a, b, leaves):
     (a / "old").chmod(0o700)
     with os.scandir(a / "old") as entries:
@@ -144,6 +148,7 @@ def test_a_listing_follows_a_rename_by_another_machine(a, b, leaves):
         assert [each.name for each in (first, *entries)] == leaves
 
 
+@pytest.mark.full
 def test_a_listing_that_cannot_follow_a_rename_fails_instead_of_ending_early(a, b, leaves):
     with os.scandir(a / "old") as entries:
         next(entries)
@@ -151,6 +156,7 @@ def test_a_listing_that_cannot_follow_a_rename_fails_instead_of_ending_early(a, 
         assert error_of(list, entries) == errno.ESTALE
 
 
+@pytest.mark.full
 def test_a_listing_ends_although_its_directory_keeps_changing(a, b, leaves):
     os.utime(b / "old")
     with ThreadPoolExecutor() as pool:
@@ -160,6 +166,7 @@ def test_a_listing_ends_although_its_directory_keeps_changing(a, b, leaves):
     assert listing.result() == leaves
 
 
+@pytest.mark.full
 def test_too_many_files_are_left_to_mv(a, client, folder):
     for first in range(0, BY_PREFIX_FILES_MAX + 1, 1000):
         with client.transaction() as transaction:

@@ -118,6 +118,7 @@ def test_writes_are_saved_after_a_pause(a, client, folder):
         until(lambda: client.read(f"{folder}file").content == b"content")
 
 
+@pytest.mark.full
 def test_large_and_scattered_writes_arrive(a, client, folder):
     expected = bytearray(noise(1, 3 << 20) + bytes(5 << 20))
     with open(a / "file", "wb", buffering=0) as file:
@@ -169,6 +170,7 @@ def test_a_file_that_was_not_saved_at_an_unlock_is_unusable_until_it_is_closed(a
     until(is_written)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("pragma", ["journal_mode = delete", "synchronous = full", "synchronous = normal"])
 def test_a_database_that_outgrows_its_quota_stays_intact(a, b, client, folder, pragma):
     client.users.set_quota(folder, bytes_max=300_000)

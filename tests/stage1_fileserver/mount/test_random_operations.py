@@ -14,6 +14,8 @@ import pytest
 
 from tests.support.effort import effort
 
+pytestmark = pytest.mark.full
+
 STEPS = 300
 SEEDS = int(os.environ.get("MOUNT_SEEDS") or effort(1, thorough=2))
 Operation = Callable[[Path], object]

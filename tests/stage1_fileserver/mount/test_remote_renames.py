@@ -20,6 +20,7 @@ def wins(old: Path) -> bool:
     return True
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_directory", [True, False])
 def test_exactly_one_machine_wins_a_rename(a: Path, b: Path, is_directory: bool) -> None:
     with ThreadPoolExecutor(2) as pool:

@@ -26,6 +26,8 @@ from tests.support.mounts import (
 )
 from tests.support.programs import children, invoke, is_running, one_line
 
+pytestmark = pytest.mark.full
+
 # Ending
 
 

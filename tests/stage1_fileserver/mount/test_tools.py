@@ -11,6 +11,8 @@ import pytest
 
 from tests.support.clusters import noise
 
+pytestmark = pytest.mark.full
+
 
 def run(directory: Path, *command: str | Path) -> str:
     if shutil.which(command[0]) is None:

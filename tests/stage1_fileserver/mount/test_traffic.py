@@ -17,6 +17,8 @@ import pytest
 from tests.support.mounts import Mounted
 from tests.support.relay import Relay
 
+pytestmark = pytest.mark.full
+
 ROUNDS = 10
 CHANGE = re.compile(rb"\n(?:once \S+ \d+ )?(?:commit|lock)\b")
 READ = re.compile(rb"\n(?:dir|list|info|excerpt|find|log)\b")

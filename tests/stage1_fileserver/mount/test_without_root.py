@@ -17,6 +17,8 @@ import pytest
 from fileserver.client import Client
 from tests.support.clusters import ROOT, program_command, program_environment
 
+pytestmark = pytest.mark.full
+
 ISOLATED = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 PREPARE = f"""
 mount -t tmpfs none /mnt

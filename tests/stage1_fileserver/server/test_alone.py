@@ -17,6 +17,8 @@ from fileserver.store.store import Store
 from tests.stage1_fileserver.server.frontends.loop_server import STOPPING
 from tests.support.protocol_client import ProtocolClient, close_clients, connect
 
+pytestmark = pytest.mark.core
+
 LIMITS = Limits(max_file_bytes=1000, max_connections=50)
 
 

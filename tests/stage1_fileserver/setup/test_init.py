@@ -167,6 +167,7 @@ def test_no_server_starts_after_a_crash_until_init_has_run_again(site, machine):
     assert (machine.directory / "ca.pem").read_bytes() != site.tls.ca.read_bytes()
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("new_processes")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_join_fails_and_leaves_nothing(machine, number):
@@ -227,6 +228,7 @@ def test_check_config_without_an_id(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["servers"]
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("new_processes")
 def test_clients_and_plain_servers_do_not_import_cryptography():
     modules = "client testing cli.fs cli.fileserver cli.fs_commands.admin.members"

@@ -25,6 +25,8 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 
+pytestmark = pytest.mark.core
+
 
 @pytest.mark.assignment(part=1)
 def test_a_file_exists_until_its_deadline() -> None:

@@ -34,6 +34,8 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 
+pytestmark = pytest.mark.core
+
 BIG = bytes(range(256)) * 512 * 5
 """Five full pieces."""
 

@@ -87,6 +87,7 @@ async def test_a_vote_does_not_wait_for_a_snapshot_without_room() -> None:
         receiver.abort()
 
 
+@pytest.mark.full
 async def test_much_data_that_has_accumulated_is_saved_in_parts() -> None:
     """One frame of the log can't hold any amount of data."""
     async with open_saving() as saving:

@@ -18,6 +18,8 @@ import raftnode.transport as released_transport
 from raftnode.messenger import INBOX_COUNT_MAX, Address, Messenger, MessengerConfig, OsNetwork, TransportLimits
 from tests.stage3_raftnode.network.memory_network import MemoryNetwork
 
+pytestmark = pytest.mark.no_cover
+
 PATIENCE_SECONDS = 240
 
 EXAMPLE = """
@@ -77,6 +79,7 @@ async def start(nursery: trio.Nursery, messengers: dict[int, Messenger]) -> None
         await messenger.wait_connected()
 
 
+@pytest.mark.full
 async def test_five_servers_exchange_26_000_messages_without_loss() -> None:
     """Each of five sends 1,300 messages to each other one, on real sockets."""
     count_each = 1_300

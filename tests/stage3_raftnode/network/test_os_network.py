@@ -57,6 +57,7 @@ async def test_servers_on_real_ports_exchange_messages_of_any_size() -> None:
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.full
 async def test_heartbeats_overtake_a_large_message() -> None:
     with trio.fail_after(PATIENCE_SECONDS):
         async with trio.open_nursery() as nursery:

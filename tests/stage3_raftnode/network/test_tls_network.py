@@ -48,6 +48,7 @@ async def knock(network: Network, address: Address) -> Hello:
         link.close()
 
 
+@pytest.mark.full
 async def test_messages_of_any_size_arrive(certificates: Path) -> None:
     messages = [b"small", b"x" * 1_000_000, b"", b"y" * 30 * 1024 * 1024, *(b"%d" % n for n in range(1000)), b"last"]
     with trio.fail_after(PATIENCE_SECONDS):

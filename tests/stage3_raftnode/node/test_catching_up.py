@@ -84,6 +84,7 @@ async def test_progress_is_observed_without_being_asked_for(autojump_clock: Mock
             replica.applied_index = raft.known_commit_index  # Now `watch` ends by itself.
 
 
+@pytest.mark.full
 async def test_a_server_with_a_long_log_catches_up_when_it_starts(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:

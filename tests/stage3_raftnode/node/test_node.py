@@ -10,7 +10,10 @@ from raftnode.node.peer_status import PeerStatus
 from raftnode.sessions.submissions import Lane
 from tests.stage3_raftnode.node.clusters import PATIENCE_SECONDS, numbered, open_cluster
 
+pytestmark = pytest.mark.core
 
+
+@pytest.mark.full
 @pytest.mark.parametrize("count", [1, 10, 100, 1000])
 @pytest.mark.parametrize("at_leader", [True, False])
 async def test_all_servers_apply_batches_in_the_same_order(
@@ -25,6 +28,7 @@ async def test_all_servers_apply_batches_in_the_same_order(
         assert all(server.items == payloads for server in cluster.running)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 5, 7])
 async def test_clusters_of_all_sizes(autojump_clock: MockClock, size: int) -> None:
     async with open_cluster(size) as cluster:
@@ -72,6 +76,7 @@ async def test_a_server_that_starts_late(autojump_clock: MockClock) -> None:
         await cluster.servers[5].append(b"its own")
 
 
+@pytest.mark.full
 async def test_one_message_in_ten_is_lost(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         cluster.network.set_loss(0.1)
@@ -96,6 +101,7 @@ async def test_messages_take_random_times(autojump_clock: MockClock) -> None:
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_an_idle_cluster_writes_nothing_and_keeps_its_leader(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         await cluster.servers[1].append(b"last")
@@ -107,6 +113,7 @@ async def test_an_idle_cluster_writes_nothing_and_keeps_its_leader(autojump_cloc
         assert all(server.node.raft.leader_id == leader.server_id for server in cluster.running)
 
 
+@pytest.mark.full
 async def test_small_batches_overtake_large_files(autojump_clock: MockClock) -> None:
     """Only a few pieces of a large file are in transit at a time, so a small batch waits for no more than these."""
     async with open_cluster() as cluster:
@@ -122,6 +129,7 @@ async def test_small_batches_overtake_large_files(autojump_clock: MockClock) -> 
         assert [item for item in server.items if len(item) > 100] == pieces
 
 
+@pytest.mark.full
 async def test_large_files_do_not_wait_for_heartbeats(autojump_clock: MockClock) -> None:
     """The next piece is sent as soon as another has been applied."""
     async with open_cluster() as cluster:
@@ -144,6 +152,7 @@ async def test_the_first_batch_does_not_wait_for_a_heartbeat(autojump_clock: Moc
         assert trio.current_time() - begun < 0.01
 
 
+@pytest.mark.full
 async def test_a_batch_larger_than_any_frame_or_message_limit(autojump_clock: MockClock) -> None:
     async with open_cluster(3) as cluster:
         big = b"big" + bytes(3 << 20)

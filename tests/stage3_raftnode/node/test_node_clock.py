@@ -27,6 +27,7 @@ async def test_a_deadline_is_reached_on_waking(autojump_clock: MockClock) -> Non
         assert monotonic_us() >= deadline_us
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("at_leader", [True, False])
 async def test_scheduled_items_come_on_time_and_never_early(autojump_clock: MockClock, *, at_leader: bool) -> None:
     async with open_cluster() as cluster:
@@ -38,6 +39,7 @@ async def test_scheduled_items_come_on_time_and_never_early(autojump_clock: Mock
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_one_tick_adds_all_items_that_are_due(autojump_clock: MockClock) -> None:
     """An idle cluster writes a log entry only when something is due."""
     async with open_cluster() as cluster:
@@ -53,6 +55,7 @@ async def test_one_tick_adds_all_items_that_are_due(autojump_clock: MockClock) -
         assert leader.node.raft.log.last_index == index + 1
 
 
+@pytest.mark.full
 async def test_a_batch_serves_as_a_tick(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         leader = await cluster.wait_leader()
@@ -64,6 +67,7 @@ async def test_a_batch_serves_as_a_tick(autojump_clock: MockClock) -> None:
         assert leader.items.index(b"due") < 99
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("how", ["kill", "stop", "cut_off"])
 async def test_time_continues_with_the_next_leader(autojump_clock: MockClock, how: str) -> None:
     async with open_cluster() as cluster:
@@ -84,6 +88,7 @@ async def test_time_continues_with_the_next_leader(autojump_clock: MockClock, ho
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_the_leader_is_lost_just_when_something_is_due(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         begun = trio.current_time()
@@ -110,6 +115,7 @@ async def test_nothing_expires_at_a_leader_without_a_majority(autojump_clock: Mo
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_disconnected_servers_do_not_advance_the_time_of_a_restarted_majority(
     autojump_clock: MockClock,
 ) -> None:
@@ -137,6 +143,7 @@ async def test_disconnected_servers_do_not_advance_the_time_of_a_restarted_major
         await cluster.settle()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("how", first(1, ["kill", "cut_power", "stop"]))
 async def test_time_continues_after_all_servers_were_down(autojump_clock: MockClock, how: str) -> None:
     """Scheduled items are late by the length of the outage, and by about a second at most."""
@@ -154,6 +161,7 @@ async def test_time_continues_after_all_servers_were_down(autojump_clock: MockCl
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_a_server_that_starts_late_learns_the_time(autojump_clock: MockClock) -> None:
     async with open_cluster(start=False) as cluster:
         await cluster.start([1, 2, 3, 4])

@@ -47,6 +47,7 @@ def many_places(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_index, "INTERVAL_BYTES", 2000)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("raft", first(1, [Options(), Options(append_bytes_max=300, inflight_messages_max=3)]))
 async def test_a_follower_far_behind_is_served_from_disk(autojump_clock: MockClock, raft: Options) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES, raft=raft) as cluster:
@@ -58,6 +59,7 @@ async def test_a_follower_far_behind_is_served_from_disk(autojump_clock: MockClo
         await follower.append(b"after")
 
 
+@pytest.mark.full
 async def test_clients_are_served_meanwhile(autojump_clock: MockClock) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES) as cluster:
         leader, follower = await behind(cluster)
@@ -84,6 +86,7 @@ async def test_a_server_that_starts_with_a_long_log_serves_from_disk(autojump_cl
         assert not follower.has_said("snapshot installed")
 
 
+@pytest.mark.full
 async def test_a_log_that_cannot_be_read_ends_the_server(autojump_clock: MockClock) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES) as cluster:
         leader, follower = await behind(cluster)
@@ -95,6 +98,7 @@ async def test_a_log_that_cannot_be_read_ends_the_server(autojump_clock: MockClo
         await cluster.until(lambda: len(follower.items) == COUNT + 1)
 
 
+@pytest.mark.full
 async def test_a_damaged_log_ends_the_server_that_has_to_read_it(autojump_clock: MockClock) -> None:
     """It couldn't start with that log either, and the other servers have the data."""
     async with open_cluster(snapshot_log_bytes=LOG_BYTES) as cluster:

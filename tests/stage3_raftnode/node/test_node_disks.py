@@ -76,6 +76,7 @@ async def start_on_slow_disks(cluster: Cluster, clock: MockClock) -> dict[int, S
     return disks
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("at_leader", [True, False])
 async def test_a_hanging_disk_delays_neither_heartbeats_nor_other_servers(
     autojump_clock: MockClock, *, at_leader: bool
@@ -232,6 +233,7 @@ async def test_a_leader_with_a_full_disk_hands_over(autojump_clock: MockClock) -
         await cluster.settle()
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("tiny_segments")
 async def test_changes_are_refused_while_the_disks_of_a_majority_are_full(autojump_clock: MockClock) -> None:
     """Every server refuses them at once, answers reads, and accepts changes again when there is space."""
@@ -252,6 +254,7 @@ async def test_changes_are_refused_while_the_disks_of_a_majority_are_full(autoju
         await cluster.settle()
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("tiny_segments")
 async def test_the_refusal_outlasts_an_election(autojump_clock: MockClock) -> None:
     """Changes that waited for the new leader would use up the room that is left for deletes."""
@@ -292,6 +295,7 @@ async def test_all_servers_are_killed_while_their_disks_are_full(autojump_clock:
         await cluster.settle()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("call", [Call.FLUSH, Call.WRITE])
 @pytest.mark.parametrize("at_leader", [True, False])
 async def test_a_disk_that_fails_ends_the_server(autojump_clock: MockClock, call: Call, *, at_leader: bool) -> None:
@@ -314,6 +318,7 @@ async def test_a_disk_that_fails_ends_the_server(autojump_clock: MockClock, call
         await victim.append(b"and again")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("call", first(1, [Call.FLUSH, Call.WRITE, Call.RENAME, Call.FLUSH_DIRECTORY]))
 async def test_a_disk_that_fails_under_a_snapshot_ends_the_server(autojump_clock: MockClock, call: Call) -> None:
     async with open_cluster(snapshot_log_bytes=4000) as cluster:

@@ -15,6 +15,7 @@ async def end(server: Server, how: str) -> None:
     await getattr(server, how)()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("down", [1, 2])
 @pytest.mark.parametrize("with_leader", [True, False])
 async def test_a_minority_down(autojump_clock: MockClock, down: int, *, with_leader: bool) -> None:
@@ -30,6 +31,7 @@ async def test_a_minority_down(autojump_clock: MockClock, down: int, *, with_lea
         assert len(cluster.running[0].items) == 10 + 5 - down
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("with_leader", [True, False])
 async def test_a_majority_down_commits_nothing(autojump_clock: MockClock, *, with_leader: bool) -> None:
     """A change waits until the majority is running again."""
@@ -51,6 +53,7 @@ async def test_a_majority_down_commits_nothing(autojump_clock: MockClock, *, wit
         await cluster.settle()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("how", ENDS)
 async def test_two_leaders_in_a_row_end(autojump_clock: MockClock, how: str) -> None:
     async with open_cluster() as cluster:
@@ -70,6 +73,7 @@ async def test_two_leaders_in_a_row_end(autojump_clock: MockClock, how: str) -> 
         await cluster.settle(b"after")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("how", ENDS)
 async def test_a_server_restarts(autojump_clock: MockClock, how: str) -> None:
     async with open_cluster() as cluster:
@@ -87,6 +91,7 @@ async def test_a_server_restarts(autojump_clock: MockClock, how: str) -> None:
         assert len(server.items) == 101
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("how", ENDS)
 @pytest.mark.parametrize("size", [1, 3, 5])
 async def test_all_servers_restart(autojump_clock: MockClock, how: str, size: int) -> None:
@@ -101,6 +106,7 @@ async def test_all_servers_restart(autojump_clock: MockClock, how: str, size: in
         assert all(server.items == [*payloads, b"after"] for server in cluster.running)
 
 
+@pytest.mark.full
 async def test_all_servers_lose_power_while_batches_are_submitted(autojump_clock: MockClock) -> None:
     """Acknowledged batches are applied exactly once, and others at most once."""
     async with open_cluster(seed=3) as cluster:
@@ -130,6 +136,7 @@ async def test_a_log_comes_from_disk_and_not_from_the_leader(autojump_clock: Moc
         assert await server.append(b"under its new session") == [21]
 
 
+@pytest.mark.full
 async def test_crashes_at_every_tenth_disk_call(autojump_clock: MockClock) -> None:
     """The power fails in the middle of the call."""
     async with open_cluster(3) as cluster:

@@ -63,6 +63,7 @@ async def test_a_starting_server_lets_its_snapshot_finish_before_it_applies_much
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_a_small_log_limit_does_not_make_a_starting_server_take_a_snapshot_for_each_entry(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:

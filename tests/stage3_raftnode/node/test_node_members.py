@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from trio.testing import MockClock
 
 from tests.stage3_raftnode.node.clusters import Cluster, numbered, open_cluster
@@ -32,6 +33,7 @@ async def test_a_cluster_moves_to_other_servers(autojump_clock: MockClock) -> No
         assert {session.server_id for session in sessions} == {3, 4, 5}, "those removed earlier are forgotten"
 
 
+@pytest.mark.full
 async def test_new_members_get_a_snapshot_that_names_the_members(autojump_clock: MockClock) -> None:
     async with open_cluster(5, founders=(1, 2, 3), snapshot_log_bytes=2000) as cluster:
         await cluster.change_members(1, 2, 3, 4)

@@ -15,6 +15,7 @@ from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, op
 from tests.support.effort import first
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("how", ["kill", "cut_power", "stop", "cut_off"])
 async def test_the_leader_changes_while_all_servers_submit_batches(autojump_clock: MockClock, how: str) -> None:
     async with open_cluster() as cluster:
@@ -124,6 +125,7 @@ async def test_results_are_dropped_once_they_have_been_received(autojump_clock: 
 DOWN_MAX = 2
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("in_threads", [True, False])
 @pytest.mark.parametrize("seed", first(1, range(6)))
 async def test_random_faults(autojump_clock: MockClock, seed: int, *, in_threads: bool) -> None:

@@ -18,6 +18,7 @@ async def stays_unanswered(cluster: Cluster, servers: list[Server], name: bytes)
     assert not any(reads)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("broken", [True, False])
 @pytest.mark.parametrize("leader_in_majority", [True, False])
 async def test_two_against_three(autojump_clock: MockClock, *, broken: bool, leader_in_majority: bool) -> None:
@@ -39,6 +40,7 @@ async def test_two_against_three(autojump_clock: MockClock, *, broken: bool, lea
         assert len(cluster.servers[1].items) == 62
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("broken", [True, False])
 async def test_a_three_way_split(autojump_clock: MockClock, *, broken: bool) -> None:
     async with open_cluster() as cluster:
@@ -100,6 +102,7 @@ async def test_a_follower_that_receives_nothing_causes_no_election(autojump_cloc
         assert leader.node.raft.current_term == term
 
 
+@pytest.mark.full
 async def test_a_follower_whose_link_to_the_leader_is_cut(autojump_clock: MockClock) -> None:
     """The others can reach both, so the leader stays. Requests to the follower wait until the link works again."""
     async with open_cluster() as cluster:
@@ -126,6 +129,7 @@ async def test_two_groups_connected_by_one_server(autojump_clock: MockClock) -> 
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_connections_that_break_often(autojump_clock: MockClock) -> None:
     """Messages lost with a connection are sent again on the next one."""
     async with open_cluster(seed=2) as cluster:

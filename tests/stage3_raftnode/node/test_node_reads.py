@@ -115,6 +115,7 @@ async def test_a_deposed_leader_returns_nothing_outdated(autojump_clock: MockClo
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_reads_while_leaders_change(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         for round_number in range(6):

@@ -77,6 +77,7 @@ async def behind(cluster: Cluster, append: Callable[[Server, int, bytes], Awaita
     return follower
 
 
+@pytest.mark.full
 async def test_logs_are_compacted_in_memory_and_on_disk(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,6 +109,7 @@ async def test_a_server_starts_from_its_snapshot(autojump_clock: MockClock) -> N
         assert cluster.running[0].items == [*numbered(300), b"after"]
 
 
+@pytest.mark.full
 async def test_the_snapshot_of_a_long_log_covers_most_of_it(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -133,6 +135,7 @@ async def test_the_snapshot_of_a_long_log_covers_most_of_it(
             assert 0.5 * last_index < snapshot.last_included_index < 0.9 * last_index
 
 
+@pytest.mark.full
 async def test_a_cluster_restarts_from_one_snapshot_after_another(autojump_clock: MockClock) -> None:
     async with open_cluster(3, snapshot_log_bytes=LOG_BYTES) as cluster:
         for round_number in range(4):
@@ -193,6 +196,7 @@ async def test_a_snapshot_contains_the_results_of_batches(
         await cluster.settle()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("raft", [SMALL_CHUNKS, Options()], ids=["many chunks", "one chunk"])
 async def test_a_leader_whose_snapshot_is_damaged_makes_another(autojump_clock: MockClock, raft: Options) -> None:
     """Otherwise it would send the damaged one again and again."""
@@ -209,6 +213,7 @@ async def test_a_leader_whose_snapshot_is_damaged_makes_another(autojump_clock: 
         assert follower.has_said("snapshot installed")
 
 
+@pytest.mark.full
 async def test_changes_are_committed_while_a_snapshot_is_installed(autojump_clock: MockClock) -> None:
     async def slowly(function: Callable[..., T], *arguments: object) -> T:
         await trio.sleep(0.01)
@@ -231,6 +236,7 @@ async def test_changes_are_committed_while_a_snapshot_is_installed(autojump_cloc
         assert await follower.read() == tuple(leader.items)
 
 
+@pytest.mark.full
 async def test_a_snapshot_is_made_before_the_log_is_reset_to_the_received_one(
     autojump_clock: MockClock,
 ) -> None:
@@ -258,6 +264,7 @@ async def test_a_snapshot_is_made_before_the_log_is_reset_to_the_received_one(
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_a_transfer_survives_loss_and_broken_connections(autojump_clock: MockClock) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES, raft=Options(snapshot_chunk_bytes=100)) as cluster:
         follower = await behind(cluster)
@@ -271,6 +278,7 @@ async def test_a_transfer_survives_loss_and_broken_connections(autojump_clock: M
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_the_leader_changes_during_a_transfer(autojump_clock: MockClock) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES, raft=Options(snapshot_chunk_bytes=50)) as cluster:
         follower = await behind(cluster)
@@ -321,6 +329,7 @@ async def test_a_follower_is_killed_during_a_transfer(autojump_clock: MockClock)
         assert not temporary(follower)
 
 
+@pytest.mark.full
 async def test_a_transfer_starts_again_when_the_log_after_its_snapshot_is_too_long(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -340,6 +349,7 @@ async def test_a_transfer_starts_again_when_the_log_after_its_snapshot_is_too_lo
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_a_follower_catches_up_over_a_slow_link_during_writes(autojump_clock: MockClock) -> None:
     """During the transfer, the others write enough for several more snapshots."""
     raft = Options(snapshot_chunk_bytes=5000)
@@ -403,6 +413,7 @@ async def test_a_transfer_goes_on_after_broken_connections_while_newer_snapshots
         await cluster.settle()
 
 
+@pytest.mark.full
 async def test_old_entries_in_a_segment_are_no_reason_to_send_another_snapshot(autojump_clock: MockClock) -> None:
     """A segment of the log can be much larger than a small state and all changes during its transfer."""
     raft = Options(snapshot_chunk_bytes=200)
@@ -508,6 +519,7 @@ async def test_no_space_for_a_snapshot(autojump_clock: MockClock, call: Call) ->
         assert server.machine.snapshots_open == 0
 
 
+@pytest.mark.full
 async def test_no_space_for_a_received_snapshot(autojump_clock: MockClock) -> None:
     async with open_cluster(3, snapshot_log_bytes=LOG_BYTES, raft=SMALL_CHUNKS) as cluster:
         follower = await behind(cluster)

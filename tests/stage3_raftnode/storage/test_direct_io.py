@@ -36,6 +36,7 @@ def small_buffer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(direct_io, "BUFFER_BYTES", SMALL_BUFFER_BYTES)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(20))
 def test_appended_data_can_be_read(
     system: OsFileSystem, path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

@@ -18,6 +18,8 @@ from raftnode.storage.storage import LogCorrupt, Storage
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import IDENTITY, flat, opened, recover, stretch, take_snapshot
 
+pytestmark = pytest.mark.covered
+
 SALT = 77
 ENTRIES = ((1, 1, b"one"), (2, 1, b"two"), (3, 1, b"3" * 20_000))
 

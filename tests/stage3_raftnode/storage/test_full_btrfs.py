@@ -14,6 +14,8 @@ from raftnode.storage.filesystem import OsFileSystem
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import opened, recover
 
+pytestmark = pytest.mark.full
+
 SIZE_BYTES = 120 << 20
 
 

@@ -28,6 +28,8 @@ from raftnode.storage.log_format import (
 from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import IDENTITY, stretch
 
+pytestmark = pytest.mark.covered
+
 SALT, PREVIOUS, SEQUENCE = 0x1234, 0x5678, 9
 HEADER = SegmentHeader(IDENTITY.cluster_hash, 3, 7, SALT, PREVIOUS, SEQUENCE, 100, HardState(4, 2), 4711)
 

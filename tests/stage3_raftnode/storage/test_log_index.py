@@ -6,6 +6,8 @@ import pytest
 
 from raftnode.storage.log_index import INTERVAL_BYTES, FramePosition, LogIndex
 
+pytestmark = pytest.mark.covered
+
 FIRST, SECOND, FAR, NEXT_SEGMENT = (
     FramePosition(1, 1, 128),
     FramePosition(5, 1, 500),

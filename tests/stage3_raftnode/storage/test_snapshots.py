@@ -42,6 +42,8 @@ from tests.stage3_raftnode.storage.storage_tools import (
     take_snapshot,
 )
 
+pytestmark = pytest.mark.covered
+
 
 @pytest.fixture
 def disk() -> SimulatedDisk:

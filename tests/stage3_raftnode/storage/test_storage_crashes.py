@@ -21,6 +21,8 @@ from tests.stage3_raftnode.storage.storage_tools import (
 )
 from tests.support.effort import effort
 
+pytestmark = pytest.mark.full
+
 
 class Life(Workload):
     """Everything that storage can do, in an order that can occur in a server."""

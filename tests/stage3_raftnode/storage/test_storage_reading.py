@@ -95,6 +95,7 @@ def random_stretches(rng: Random, next_index: int, term: int) -> list[Stretch]:
     return stretches
 
 
+@pytest.mark.full
 @given(st.integers(0, 2**32))
 def test_all_saved_entries_can_be_read(seed: int) -> None:
     rng = Random(seed)

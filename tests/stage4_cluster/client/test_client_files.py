@@ -13,6 +13,8 @@ from fileserver.client import BadRequestError, Client, NoSuchFileError, name_of
 from tests.stage4_cluster.client.test_locks import LONG, queue, taker, until
 from tests.support.programs import invoke
 
+pytestmark = pytest.mark.quick
+
 TYPE = {"content-type": "text/plain"}
 
 

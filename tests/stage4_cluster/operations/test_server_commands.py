@@ -14,6 +14,8 @@ from tests.support.ports import free_cluster
 from tests.support.programs import invoke, one_line
 from tests.support.released_data import ARCHIVES, unpack
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def data(tmp_path: Path) -> Path:

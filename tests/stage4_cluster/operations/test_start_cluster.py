@@ -157,6 +157,7 @@ def test_localhost_with_addresses_that_are_repeated_or_missing(tmp_path: Path) -
     assert said.startswith("cluster ready")
 
 
+@pytest.mark.quick
 def test_a_signal_stops_every_server_and_the_next_start_has_the_data(cluster: Cluster) -> None:
     with cluster.client() as client:
         version = client.write("kept", b"content")

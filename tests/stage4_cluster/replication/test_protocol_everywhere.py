@@ -13,6 +13,8 @@ from tests.support.clusters import Cluster, eventually
 from tests.support.expiry import ExpiringFile
 from tests.support.line_client import NOT_FOUND, LineClient, cas, change, connected, version_in
 
+pytestmark = pytest.mark.core
+
 _numbers = count(1)
 
 

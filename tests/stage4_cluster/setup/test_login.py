@@ -12,6 +12,8 @@ from fileserver.local_cluster import login_file
 from tests.support.prepared_servers import Site
 from tests.support.programs import invoke, one_line, typed
 
+pytestmark = pytest.mark.quick
+
 
 def test_a_login_verifies_the_authority_and_outlives_the_first_machine(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -6,12 +6,39 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from fileserver.lab.simulation.runs.run import Failure
 from tests.stage5_evidence.planted import command
 from tests.stage5_evidence.planted.buggy_server import Finding, conditions_of, find, meaning_of, run_with
 from tests.stage5_evidence.planted.catalogue import BUGS
 
+pytestmark = pytest.mark.computing
+
 FOUND_BY = ("Violation", "InvariantViolation", "Spinning", "AssertionError", "ValueError", "BadSnapshot")
 """Broken promises, and the product's own checks. Any other exception may come from the planted code itself."""
+FOUND_AT_ONCE = """
+batch-applied-twice blob-acknowledged-unflushed blob-directory-not-flushed blob-renamed-unflushed
+blobs-lost-in-recovery blocks-not-checked change-proposed-twice changes-are-not-fenced checksum-outlives-content
+client-table-too-large clock-runs-twice-as-fast compare-believes-any-digest credential-lost-in-the-log
+date-from-own-clock due-versions-stay earlier-entries-acknowledged early-blob-released entry-skipped event-lost
+event-of-another-file event-repeated expired-file-not-kept expiry-by-local-clock expiry-forgotten
+failed-flush-ignored failed-sign-in-changes-user fast-path-ignores-permissions fast-path-keeps-nothing
+flush-forgotten freed-blobs-kept half-a-transaction heartbeats-lost history-missing-in-snapshots
+large-content-displaces-small large-content-forgotten-early latest-change-missing-in-logs
+long-prefix-reaches-the-log members-changed-too-early members-changed-without-joint-consensus
+members-used-when-committed old-files-kept past-shows-half-a-transaction present-file-for-earlier-version
+promise-outlasts-its-upload proposal-names-only-its-last-blob proposals-lost queue-sorted-by-name
+regains-lock-that-was-taken rename-all-one-by-one replaced-details-lost reply-lost reply-sent-twice
+reply-to-another-client restore-forgets-gaps results-mixed-up save-fills-the-gaps scrubber-idle
+snapshot-before-sealed-files snapshot-ignored unanswered-fetch-excused unknown-batch-skipped unsaved-blob-evicted
+upload-window-leaks version-given-twice vote-for-everybody watch-continues-too-late watch-resumes-at-the-present
+""".split()  # noqa: SIM905 - a list would have a line for each name
+"""The bugs whose `short_run` finds them for the least processor time. ``bin/test`` has those runs."""
+CONDITIONS = {str(conditions_of(BUGS[name])): name for name in (*BUGS, *FOUND_AT_ONCE)}.values()
+"""One bug for each set of conditions."""
+
+
+def short_run(name: str, *, is_planted: bool) -> Failure | None:
+    return run_with(BUGS[name], 1, is_planted=is_planted, seconds=5)
 
 
 @pytest.mark.parametrize("name", BUGS)
@@ -21,10 +48,17 @@ def test_the_simulator_finds(name: str) -> None:
     assert finding.failure.kind.split(" ")[0] in (*FOUND_BY, *BUGS[name].crashes_with), finding
 
 
-@pytest.mark.parametrize("name", {str(conditions_of(bug)): name for name, bug in BUGS.items()}.values())
+@pytest.mark.parametrize("name", FOUND_AT_ONCE)
+def test_the_default_tests_would_find(name: str) -> None:
+    assert short_run(name, is_planted=True) is not None
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.quick) if name in FOUND_AT_ONCE else name for name in CONDITIONS]
+)
 def test_nothing_is_found_where_no_bug_is_planted(name: str) -> None:
     """``bin/simulate --bugs --none`` runs longer."""
-    assert run_with(BUGS[name], 1, is_planted=False, seconds=5) is None
+    assert short_run(name, is_planted=False) is None
 
 
 def test_every_bug_says_what_it_means_for_users() -> None:

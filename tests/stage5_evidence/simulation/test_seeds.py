@@ -15,6 +15,8 @@ from fileserver.model.commands import Result, Seal
 from fileserver.store.formats.batches import Payload
 from tests.support.effort import first
 
+pytestmark = [pytest.mark.full, pytest.mark.computing]
+
 SECOND_US = 1_000_000
 
 
@@ -32,6 +34,7 @@ def test_tiny_slices_do_not_make_a_large_rename_take_seconds() -> None:
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
 
+@pytest.mark.quick
 def test_a_leader_that_replays_its_log_reports_no_freed_blob_as_damaged() -> None:
     """In this run, the leader's snapshot has a file to compact, and the next entry has freed its blob."""
     outcome = run(Trial(seed=881_836, duration_us=10 * SECOND_US))

@@ -9,6 +9,8 @@ from hypothesis import strategies as st
 from fileserver.client import Change
 from fileserver.client.watches.snapshot import NO_FILES
 
+pytestmark = pytest.mark.full
+
 NAMES = [*"abcdefghé"]
 CHANGES = st.builds(
     Change,

@@ -17,7 +17,7 @@ from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.support.scripted_server import Script, in_thread, scripted
 
-pytestmark = pytest.mark.usefixtures("every_kind")
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
 
 DUMP = b"DUMP 50 2\r\nFILE 40 2 0 a\r\nhi\r\nFILE 30 0 9 b\r\n\r\nEND\r\n"
 

@@ -11,6 +11,8 @@ import pytest
 from fileserver.host.http_parser import NOT_HTTP
 from tests.support.gateway import Web, web_next_to
 
+pytestmark = pytest.mark.full
+
 
 def everything_said(web: Web, *sent: bytes) -> bytes:
     """Send these pieces, and return all that arrives until the server closes the connection."""

@@ -29,6 +29,8 @@ from fileserver.host.problems import Problem
 from fileserver.host.tls_acceptor import TlsPort
 from tests.support import gateway
 
+pytestmark = pytest.mark.full
+
 CONFIG = parse_config("1 files.example.com 8080")
 PATIENCE = 60
 PIECE = bytes(1 << 16)

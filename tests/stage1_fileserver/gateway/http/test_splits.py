@@ -9,6 +9,8 @@ import pytest
 from fileserver.host.http_parser import HEAD_BYTES_MAX
 from tests.support.http_parsing import parsed
 
+pytestmark = pytest.mark.full
+
 CONTENT = b"a\nb\r\n\r\n"
 PUT = b"PUT /a HTTP/1.1\r\nHost: h\r\n"
 CHUNKED = PUT + b"Transfer-Encoding: chunked\r\n\r\n"

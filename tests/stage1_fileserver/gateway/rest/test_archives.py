@@ -26,6 +26,7 @@ def archive(web: Web, prefix: str) -> ZipFile:
     return ZipFile(io.BytesIO(answer.body))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("zip64_bytes", [1 << 32, 1])
 def test_a_folder_with_its_content_dates_and_modes(web: Web, monkeypatch: pytest.MonkeyPatch, zip64_bytes: int) -> None:
     monkeypatch.setattr(zip_writer, "_ZIP64_BYTES", zip64_bytes)
@@ -110,6 +111,7 @@ def test_prefixes(web: Web) -> None:
     assert web("GET", "/files?format=zip&limit=1").status == web("GET", "/files?format=tar").status == 400
 
 
+@pytest.mark.full
 def test_more_entries_than_plain_zip_allows(tmp_path: Path) -> None:
     with (tmp_path / "directory").open("w+b") as directory, (tmp_path / "zip").open("wb") as output:
         writer = zip_writer.ZipWriter(directory)

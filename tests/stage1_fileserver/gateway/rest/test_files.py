@@ -13,6 +13,7 @@ from fileserver.client import Client
 from tests.support.gateway import MAX_FILE_BYTES, Web
 
 
+@pytest.mark.full
 def test_a_file_from_its_beginning_to_its_end(web: Web, path: str) -> None:
     assert web("GET", path).status == 404
     created = web("PUT", path, b"one")
@@ -246,6 +247,7 @@ def test_browsers_show_contents_without_running_them(web: Web, content: bytes, m
         assert answer.headers["cache-control"] == "no-cache"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("sent", "served"),
     [

@@ -6,11 +6,14 @@ import socket
 from itertools import count
 from urllib.parse import quote
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.effort import examples
 from tests.support.gateway import Answer, Web
+
+pytestmark = pytest.mark.full
 
 
 def names(answer: Answer) -> list[str]:

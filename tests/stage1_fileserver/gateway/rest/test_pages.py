@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import socket
 
+import pytest
+
 from fileserver.host import probes
 from tests.support.gateway import Web, alone, web_next_to
 
@@ -35,6 +37,7 @@ def test_the_page_runs_no_foreign_scripts(web: Web) -> None:
     assert not re.search(rb"<script[^>]*>[^<]|<style| style=| on[a-z]+=", page.body)
 
 
+@pytest.mark.full
 def test_the_state_of_all_servers() -> None:
     with alone() as client_port, web_next_to(client_port) as web:
         state = web("GET", "/cluster").json

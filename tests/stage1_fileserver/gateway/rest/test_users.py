@@ -34,6 +34,7 @@ def web() -> Iterator[Web]:
         yield web
 
 
+@pytest.mark.full
 def test_without_credentials_nothing_is_allowed(web: Web) -> None:
     for method, path in (
         ("GET", "/files/conf/a"),

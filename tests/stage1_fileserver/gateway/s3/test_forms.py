@@ -15,6 +15,8 @@ from fileserver.gateway.s3.form_policy import FormPolicy
 from fileserver.gateway.s3.signatures import form_signature
 from tests.support.forms import CONTENT_TYPE, END, form_body, part, policy_of
 
+pytestmark = pytest.mark.covered
+
 ANNA = Credentials("team/änna", "secret")
 SIGNERS = {"v4": auth.S3SigV4PostAuth(ANNA, "s3", "moon-1"), "v2": auth.HmacV1PostAuth(ANNA)}
 

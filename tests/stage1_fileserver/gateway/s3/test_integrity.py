@@ -16,6 +16,8 @@ from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.gateway.s3.signatures import signature_of
 from fileserver.model.checksums import ALGORITHMS
 
+pytestmark = pytest.mark.covered
+
 DIGITS = b"123456789"
 CHECK_VALUES = {
     "crc32": "cbf43926",

@@ -15,6 +15,8 @@ from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import check_expiry, headers_in_query, is_signed, signature_of
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 SECRET = b"a secret of anna's"
 ANNA = Credentials("team/anna", SECRET.decode())
 SIGNERS = {

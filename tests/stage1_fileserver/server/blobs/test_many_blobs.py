@@ -7,6 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import attrs
+import pytest
 import trio
 import trio.lowlevel
 from crc32c import crc32c
@@ -23,6 +24,8 @@ from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.simulated_disk import SimulatedDisk
+
+pytestmark = pytest.mark.full
 
 DATA = b"some content"
 MANY = 4000

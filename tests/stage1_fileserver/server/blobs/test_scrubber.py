@@ -26,6 +26,8 @@ from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode
 from raftnode.storage.simulated_disk import Call, SimulatedDisk
 
+pytestmark = pytest.mark.full
+
 DATA = b"ten bytes."
 IDS = [BlobId(number, len(DATA), crc32c(DATA)) for number in range(1, 2 * SLICES + 1)]
 HOUR = 3600

@@ -11,6 +11,8 @@ from fileserver.server.certificates.authority import Authority, Validity
 from fileserver.server.certificates.renewal import Renewal, renew_if_due
 from raftnode.network.tls.trial import try_certificate
 
+pytestmark = pytest.mark.full
+
 DAY = 86400
 NOW = time.time()
 

@@ -21,6 +21,8 @@ from raftnode.storage.storage import Storage, StorageIdentity
 from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 
+pytestmark = pytest.mark.full
+
 IDENTITY = StorageIdentity("demo", 3)
 SERVER = server_at(3, Address("127.0.0.1", 8082), has_memcached=False)
 OLD_ID = 77

@@ -33,7 +33,7 @@ from tests.stage1_fileserver.server.frontends.loop_server import STOPPING, Serve
 from tests.support.fake_backend import ManualBackend
 from tests.support.protocol_client import ProtocolClient, close_clients, connect
 
-pytestmark = pytest.mark.usefixtures("poller")
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("poller")]
 
 LIMITS = Limits(max_connections=200)
 QUICK = Limits(request_progress_timeout_seconds=0.2, max_connections=100)

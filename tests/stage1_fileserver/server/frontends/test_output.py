@@ -5,6 +5,8 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
+import pytest
+
 from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.commands import Append, Write
 from fileserver.model.contents import as_content, extents_of
@@ -12,6 +14,8 @@ from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.frontends.output import LOADED_AT_ONCE_BYTES
 from tests.support.fake_backend import Client
+
+pytestmark = pytest.mark.covered
 
 DATA = Random(0).randbytes(BLOB_BYTES_MAX + 3 * BLOCK_BYTES)
 CONTENTS = b"CONTENTS 2 %d 0\r\n%b\r\n" % (len(DATA), DATA)

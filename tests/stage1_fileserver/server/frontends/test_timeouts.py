@@ -17,6 +17,8 @@ from fileserver.server.frontends.memcached.conversation import MemcachedConversa
 from tests.stage1_fileserver.server.frontends.loop_server import Server
 from tests.support.protocol_client import ProtocolClient, close_clients, connect
 
+pytestmark = pytest.mark.full
+
 MINUTE = 60.0
 BIG_CONTENT = b"x" * (2 * PIECE_BYTES)
 """Large enough to be counted."""

@@ -23,6 +23,8 @@ from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.server.frontends.loop_server import STOPPING, Server
 from tests.support.protocol_client import ProtocolClient, close_clients, connect
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture(autouse=True)
 async def _clients() -> AsyncIterator[None]:

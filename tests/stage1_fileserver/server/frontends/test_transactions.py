@@ -12,6 +12,8 @@ from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.service.staging_memory import STAGING_MEMORY_BYTES
 from tests.support.fake_backend import Client
 
+pytestmark = pytest.mark.covered
+
 
 @pytest.fixture
 def client() -> Client:

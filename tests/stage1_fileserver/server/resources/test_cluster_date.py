@@ -16,6 +16,8 @@ from fileserver.store.store import Store
 from fileserver.store.tables.date_table import LEAPS_MAX
 from raftnode.network.date_report import DateReport
 
+pytestmark = pytest.mark.full
+
 SECOND_US = 1_000_000
 MINUTE_US = 60 * SECOND_US
 AHEAD_US, BEHIND_US = 60 * DAY_US, -60 * DAY_US

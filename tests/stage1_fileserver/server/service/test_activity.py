@@ -19,6 +19,8 @@ from tests.stage1_fileserver.store.test_edit_costs import lines_of
 from tests.support.accounts import set_user
 from tests.support.fake_backend import OPERATOR_TOKEN, SECOND_US, Client, Server
 
+pytestmark = pytest.mark.full
+
 
 def picture_of(server: Server) -> dict[str, Any]:
     asker = Client(server)

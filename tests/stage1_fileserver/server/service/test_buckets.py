@@ -17,6 +17,8 @@ from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, 
 from tests.stage1_fileserver.store.store_commands import restored
 from tests.support.fake_backend import Client, Server
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 ATTRIBUTES = {"checksum-etag": "e", "content-type": "text/plain", "x-amz-tagging": "k=v"}
 DOWNLOAD = BucketSettings({"policy": "text"}, ((GET, b"b/pub/"),))
 BROWSE = BucketSettings(public=((LIST, b"b/p"), (GET, b"b/pub/")))

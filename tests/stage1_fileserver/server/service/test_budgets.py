@@ -14,6 +14,8 @@ from fileserver.store.queries.due import Due
 from tests.stage6_speed.counting import lines_run
 from tests.support.fake_backend import Client, Server
 
+pytestmark = pytest.mark.full
+
 QUERIES = [b"info-replaced a", b"read a 1", b"info a 1", b"range a 0 1", b"versions a", b"dir", b"quotas", b"rules"]
 
 

@@ -19,6 +19,8 @@ from fileserver.server.frontends.output import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
 from tests.support.fake_backend import SECOND_US, Client, ManualBackend, Server
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 
 @pytest.fixture
 def client() -> Client:

@@ -16,6 +16,8 @@ from tests.stage1_fileserver.protocol.test_reply_parser import parse
 from tests.stage1_fileserver.server.service.test_permissions import signed_in, user
 from tests.support.fake_backend import Client
 
+pytestmark = pytest.mark.covered
+
 BEGIN = Proposal((SetLease(b"", b"one", 10, is_new=True),))
 LOCK = Proposal((SetLocks(b"d/a", 1, b"one", b"x0-5,s9-10"),))
 SET_MODE = Proposal((SetAttributes(b"d/a", (("mode", "0600"),)),))

@@ -13,6 +13,8 @@ from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.protocol.test_details import attributes
 from tests.support.fake_backend import Client
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 LARGEST = (("k", "x" * (ATTRIBUTES_BYTES_MAX - 1)),)
 WITH_LARGEST = attributes(json.dumps(dict(LARGEST)).encode())
 

@@ -19,6 +19,8 @@ from fileserver.store.tables.freeing import free_in_steps
 from fileserver.store.tables.kept.row_index import Leaf
 from tests.support.fake_backend import Client
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 CATCHING_UP = encode_error(NotApplied(Reason.CATCHING_UP))
 
 

@@ -13,6 +13,8 @@ from fileserver.store.tables.files.file_table import FileTable
 from fileserver.store.tables.files.views import StoreView
 from tests.support.fake_backend import SECOND_US, Client, ManualBackend, Server
 
+pytestmark = pytest.mark.full
+
 TURN_FILES = (BUDGET_MAX // (ITEM_COST * PAGE_ITEMS) + 1) * PAGE_ITEMS
 """How many files a list gets through in one turn."""
 

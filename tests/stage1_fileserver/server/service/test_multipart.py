@@ -12,6 +12,8 @@ from fileserver.protocol.reply_parser import Item, ReplyParser
 from tests.stage1_fileserver.protocol.test_details import attributes
 from tests.support.fake_backend import Client
 
+pytestmark = pytest.mark.covered
+
 
 def answer(client: Client, query: ListParts | ListUploads) -> Item | None:
     parser = ReplyParser()

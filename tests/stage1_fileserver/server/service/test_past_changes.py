@@ -11,6 +11,8 @@ from fileserver.server.service.streams import COLLECTED_MAX
 from fileserver.store.tables.history.history import History
 from tests.support.fake_backend import SECOND_US, Client
 
+pytestmark = pytest.mark.covered
+
 
 @pytest.fixture
 def client() -> Client:

@@ -10,6 +10,8 @@ from fileserver.protocol.grammar import RULES
 from fileserver.server.service.streams import DUMPS_MAX
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
 
+pytestmark = pytest.mark.covered
+
 FILES = (b"conf", b"conf/a", b"conf/b/c", b"conf2", b"other")
 OK = b"OK\r\n"
 DENIED = b"ERR_DENIED this needs a permission: sign in, or ask an admin for it\r\n"
@@ -203,6 +205,7 @@ def test_the_requests_below_are_all_there_are() -> None:
     assert {*REQUESTS, *FILE_CHANGES, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("command", REQUESTS)
 def test_other_files_are_out_of_reach(anna: Client, root: Client, command: bytes) -> None:
     before = root.backend.store.state_hash()

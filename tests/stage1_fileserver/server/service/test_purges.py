@@ -8,6 +8,8 @@ from fileserver.model.commands import NoteErased, Purge, Write
 from tests.stage1_fileserver.store.store_commands import restored
 from tests.support.fake_backend import Client
 
+pytestmark = pytest.mark.full
+
 SECRET = b"hunter2"
 LEAK = b"write s/a 7\nhunter2\n"
 CLEAN = b"write s/a 5\nclean\n"

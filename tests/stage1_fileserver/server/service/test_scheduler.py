@@ -15,6 +15,8 @@ from fileserver.server.service.scheduler import (
     Scheduler,
 )
 
+pytestmark = pytest.mark.full
+
 
 class Server:
     """A scheduler with a manual clock."""

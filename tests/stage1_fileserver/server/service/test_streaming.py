@@ -45,6 +45,8 @@ from fileserver.store.formats.batches import blobs_in
 from fileserver.store.tables.staging_table import IDLE_SECONDS
 from tests.support.fake_backend import SESSION, Client, Server
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 BLOB_BYTES = 4 * PIECE_BYTES
 MAX_FILE_BYTES = 16 << 30
 CONTENT = Random(0).randbytes(9 * PIECE_BYTES + 7)

@@ -18,6 +18,8 @@ from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.store.formats.batches import encode_batch
 from tests.support.fake_backend import Client
 
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
 DATE_US = 1_800_000_000_000_000
 
 

@@ -12,6 +12,8 @@ from fileserver.server.service.watches import RECENT_MAX
 from fileserver.store.tables.history.history import History
 from tests.support.fake_backend import Client, Server
 
+pytestmark = pytest.mark.covered
+
 
 @pytest.fixture
 def client() -> Client:

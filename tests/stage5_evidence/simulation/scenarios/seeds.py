@@ -1,4 +1,4 @@
-"""Runs a scenario with many seeds, each with a fresh cluster: 100 for the evidence, and otherwise 2.
+"""Runs a scenario with many seeds, each with a fresh cluster: 100 in ``bin/test evidence``, and otherwise 2.
 
 These environment variables change that:
 
@@ -22,9 +22,9 @@ import pytest
 
 from fileserver.lab.simulation.trace import Trace
 from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, Settings
-from tests.support.effort import IS_THOROUGH, effort
+from tests.support.effort import IS_THOROUGH
 
-SEEDS = effort(2, thorough=100)
+SEEDS = 2
 SECONDS_MAX = 280
 """The time limit of a scenario with all its seeds."""
 

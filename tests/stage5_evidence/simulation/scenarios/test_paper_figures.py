@@ -7,11 +7,15 @@ an empty entry, and its session's, which stand where the figures have a client's
 
 from __future__ import annotations
 
+import pytest
+
 from raftnode.network.codec import PeerMessage
 from statemachine.interface.messages import AppendEntries, RequestVote, RequestVoteResult
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, only_candidate
 from tests.stage5_evidence.simulation.scenarios.disks import lay_log
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
+
+pytestmark = pytest.mark.quick
 
 # Figure 7
 

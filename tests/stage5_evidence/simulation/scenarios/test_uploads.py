@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import attrs
+import pytest
 
 from fileserver.server.blobs.messages import Kind, Step
 from raftnode.attachments import NEEDS_ATTACHMENTS, ApplicationMessage
@@ -133,6 +134,7 @@ def test_servers_that_hold_an_entry_can_elect_another_leader(cluster: Cluster) -
     assert len(cluster.get(lacking[0], read(b"large"))[0].content) == SIZE
 
 
+@pytest.mark.quick
 @scenario(NEAR)
 def test_content_that_is_lost_before_it_is_committed_stops_no_other_change(cluster: Cluster) -> None:
     leader, origin, other = roles(cluster)

@@ -96,6 +96,7 @@ def raw(server, method, path, headers=(), body=None):
 # Objects
 
 
+@pytest.mark.full
 def test_an_object_keeps_its_content_and_headers(bucket, files):
     headers = {"ContentType": "text/x-a", "CacheControl": "no-store", "ContentEncoding": "br", "ContentLanguage": "de"}
     metadata = {"colour": "red", "mtime": "12.5", "content-type": "other", "checksum-etag": "0" * 32}
@@ -151,6 +152,7 @@ def test_ranges(bucket):
         assert error_of(bucket.get, "k", Range=f"bytes={text}") == "InvalidRange"
 
 
+@pytest.mark.full
 def test_a_download_outlasts_the_replacement_of_its_object(bucket):
     content = random.Random(2).randbytes(FILE_BYTES_MAX)
     bucket.put("k", content)
@@ -279,6 +281,7 @@ def test_no_setting_is_set(bucket):
     assert bucket.get_bucket_logging().keys() == {"ResponseMetadata"}
 
 
+@pytest.mark.full
 def test_every_setting_in_amazons_model_can_be_read_and_deleted(s3, bucket):
     bucket.put("k", b"kept")
     model, tried = s3.meta.service_model, 0
@@ -497,6 +500,7 @@ KEYS = (
 )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("method", "entries", "marker"),
     [
@@ -525,6 +529,7 @@ def test_listings_agree_with_a_model(s3, bucket, method, entries, marker):
         assert listed == sorted(each for each in expected if each[0] > after), arguments
 
 
+@pytest.mark.full
 def test_listings_at_their_limits(bucket, files):
     for group in range(4):
         with files.transaction() as transaction:
@@ -543,6 +548,7 @@ def test_listings_at_their_limits(bucket, files):
     assert error_of(bucket.list_objects, MaxKeys=-1) == "InvalidArgument"
 
 
+@pytest.mark.full
 def test_permissions_and_quotas():
     with server_without_raft() as server, Client(server.servers, auth=server.operator(server.address())) as operator:
         stranger = Bucket(s3_client(server), "shared")

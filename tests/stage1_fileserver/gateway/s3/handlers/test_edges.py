@@ -21,6 +21,8 @@ from fileserver.client import Client
 from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, raw, s3_client
 from tests.support.without_raft import server_without_raft
 
+pytestmark = pytest.mark.full
+
 MIB = 1 << 20
 
 

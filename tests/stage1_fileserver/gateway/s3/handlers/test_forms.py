@@ -18,6 +18,8 @@ from tests.support.forms import CONTENT_TYPE, END, form_body, part, policy_of
 from tests.support.gateway import Answer
 from tests.support.without_raft import server_without_raft
 
+pytestmark = pytest.mark.full
+
 MAX_FILE_BYTES = 3 << 20
 LARGE = noise(0, 2 << 20)
 OTHER_SITE = {"Origin": "http://app.example", "Sec-Fetch-Site": "cross-site"}

@@ -42,6 +42,7 @@ def survivors(files):
     return {key: text for key, text in files.info("b/k").attributes.items() if key in (*ACCESS, "colour")}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("content", [b"new", LARGE], ids=["small", "large"])
 @pytest.mark.parametrize("options", [{}, {"IfMatch": "*"}, {"Metadata": {"uid": "0"}}])
 def test_puts(files, s3, content, options):

@@ -14,6 +14,8 @@ from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_o
 from tests.support.policies import ARN, getting, listing, policy, statement
 from tests.support.without_raft import server_without_raft
 
+pytestmark = pytest.mark.full
+
 BUCKETS = (f"public-{number}" for number in itertools.count())
 DENIED = "AccessDenied"
 BUCKET_READS = """acl cors encryption lifecycle location logging notification ownershipControls policy policyStatus

@@ -5,9 +5,13 @@ import socket
 from contextlib import ExitStack
 from http.client import HTTPResponse
 
+import pytest
+
 from fileserver.client import Client
 from tests.stage1_fileserver.gateway.s3.handlers.test_edges import begin, files, server  # noqa: F401 - fixtures
 from tests.support.clusters import noise
+
+pytestmark = pytest.mark.full
 
 SIZE = (5 << 20) + 7
 STEP = 700_001

@@ -88,6 +88,7 @@ def bucket(plain):
     return plain
 
 
+@pytest.mark.full
 def test_versions_are_read_by_id_and_removing_one_brings_back_the_one_before(bucket):
     large = bytes(range(256)) * 5000
     first, second = bucket.add("k", large, Metadata={"a": "1"}), bucket.add("k", b"two")
@@ -166,6 +167,7 @@ def test_a_write_that_names_a_version_is_refused(server, bucket):
     assert raw(server, "PUT", f"/{bucket.name}/k?versionId={version}", body=b"two")[0] == 400
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("delimiter", "deletes"), [("", False), ("/", False), ("-", False), ("", True)])
 def test_pages_of_versions_have_each_entry_once(plain, delimiter, deletes):
     plain.add("a")
@@ -279,6 +281,7 @@ def test_a_rule_with_a_past_date_expires_objects_and_the_bucket_stays(plain):
     wait_until(lambda: not plain.keys())
 
 
+@pytest.mark.full
 def test_lifecycle_rules_remove_versions_markers_and_uploads(tmp_path, monkeypatch):
     # The server's days last a tenth of a second.
     (tmp_path / "sitecustomize.py").write_text("from fileserver.model.keeping import kept\nkept.DAY_US = 100_000\n")
@@ -322,6 +325,7 @@ def test_a_full_quota_refuses_only_the_delete_markers_of_missing_keys(server, pl
     assert "bin/fs purge" in result["Errors"][0]["Message"]
 
 
+@pytest.mark.full
 def test_a_bucket_exists_while_only_its_versions_are_left(server, s3, bucket):
     def listed(**more):
         return [each["Name"] for each in s3.list_buckets(**more)["Buckets"]]

@@ -275,6 +275,7 @@ def test_lengths_are_checked_before_other_work(client: Memcached, line: bytes) -
     assert peak_bytes < 7 * len(line)
 
 
+@pytest.mark.full
 def test_requests_with_many_keys_do_not_share_a_batch(server: Server, client: Memcached) -> None:
     client.sends((b"gat 0" + b" k" * 1000 + b"\r\n") * 30)
     assert server.backend.changes_waiting == 1000

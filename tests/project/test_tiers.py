@@ -1,0 +1,146 @@
+"""Which tests ``bin/test`` and plain pytest run, tried in a small checkout with our settings."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests import tiers
+from tests.runner import ROOT, parse, steps_for
+from tests.support import forks
+
+pytestmark = pytest.mark.full
+
+FILES = {
+    "stage1_fileserver/test_new.py": """
+def test_unmarked(): pass
+@pytest.mark.assignment(part=1)
+def test_assigned(): pass
+@pytest.mark.parametrize("size", [pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.core
+def test_slow_case(size): pass
+""",
+    "stage1_fileserver/test_measured.py": """
+pytestmark = [
+    pytest.mark.covered,
+    pytest.mark.full,
+]
+def test_marked_file(): pass
+""",
+    "stage4_cluster/conftest.py": "pytestmark = pytest.mark.full",
+    "stage4_cluster/deeper/test_mixed.py": """
+def test_marked_folder(): pass
+@pytest.mark.quick
+def test_chosen(): pass
+""",
+    "stage5_evidence/conftest.py": "pytestmark = pytest.mark.evidence",
+    "stage5_evidence/test_long.py": f"""
+@pytest.mark.parametrize("number", range({tiers.SAMPLES}))
+def test_long(number): pass
+@pytest.mark.full
+def test_short(): pass
+@pytest.mark.computing
+def test_computing(): pass
+@pytest.mark.alone
+def test_alone(): pass
+""",
+    "project/test_last.py": "def test_project(): pass",
+}
+QUICK = ["unmarked", "assigned", "chosen", "project"]
+FULL = [*QUICK, "marked_file", "marked_folder", "short"]
+EVIDENCE = [*(f"long[{number}]" for number in range(tiers.SAMPLES)), "computing", "alone"]
+ALL = [*FULL, "slow_case[1]", *EVIDENCE]
+
+
+@pytest.fixture
+def run(tmp_path):
+    for name, text in FILES.items():
+        (tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "tests" / name).write_text(f"import pytest\n{text}\n")
+    for name in ("tests/tiers.py", "tests/stages.py"):
+        shutil.copy(ROOT / name, tmp_path / name)
+    (tmp_path / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text().replace("trio_mode = true", ""))
+
+    def run(*arguments, status=0, place="."):
+        # Loading all plugins would take most of the time.
+        plugins = ["-pxdist", "-ptimeout"]
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+        environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+        command = [sys.executable, "-m", "pytest", *plugins, *arguments]
+        done = subprocess.run(
+            command, cwd=tmp_path / place, env=environment, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout
+
+    return run
+
+
+def chosen(run, *arguments, **options):
+    return re.findall(r"::test_(\S+)", run("--collect-only", "-q", *arguments, **options))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ([], QUICK),
+        (["tests/"], QUICK),
+        (["-k", "not chosen"], ["unmarked", "assigned", "project"]),
+        (["--tier=core"], ["assigned"]),
+        (["--tier=full"], FULL),
+        (["tests/stage4_cluster/deeper/test_mixed.py"], ["marked_folder", "chosen"]),
+        (["tests/stage4_cluster", "--tier=quick"], ["chosen"]),
+        (["-k", "marked_folder"], ["marked_folder"]),
+        (["-m", "slow"], ["slow_case[1]"]),
+    ],
+)
+def test_the_nearest_marker_decides_unless_tests_are_chosen_by_hand(run, arguments, expected):
+    assert sorted(chosen(run, *arguments)) == sorted(expected)
+
+
+def test_pytest_in_a_folder_runs_all_of_that_folder(run):
+    assert chosen(run, place="tests/stage4_cluster") == ["marked_folder", "chosen"]
+
+
+def test_all_runs_every_test_once(run):
+    commands = [step.command for step in steps_for(*parse(["all"])) if step.command[0] == "pytest"]
+    selections = [[word for word in command[1:] if not word.startswith("--cov")] for command in commands]
+    assert sorted(name for selection in selections for name in chosen(run, *selection)) == sorted(ALL)
+
+
+@pytest.mark.slow
+def test_consecutive_samples_have_all_of_the_evidence(run):
+    samples = [chosen(run, "-m", "evidence", f"--sample={number}") for number in range(tiers.SAMPLES)]
+    assert sorted(name for sample in samples for name in sample) == sorted(EVIDENCE + ["short"] * tiers.SAMPLES)
+
+
+def test_a_seed_stands_for_one_order(run):
+    one, same, other = (chosen(run, "--tier=all", f"--shuffle={seed}") for seed in (1, 1, 2))
+    assert one == same != other
+    assert sorted(one) == sorted(ALL)
+
+
+def test_a_run_names_its_stages_and_says_what_else_there_is(run, tmp_path):
+    (tmp_path / "tests/project/test_broken.py").write_text("def test_broken(): assert False")
+    progress, _, summary = run("-n0", status=1).partition(" stages ")
+    assert re.findall(r"(?m)^(stage \d|the checkout)", progress) == ["stage 1", "stage 4", "the checkout"]
+    assert re.search(r"stage 1.* passed: 2\nstage 4.* passed: 1\nthe checkout.* failed: 1, passed: 1\n", summary)
+    assert "bin/test full" in summary
+
+
+def test_plain_pytest_runs_in_parallel(run):
+    assert f"{tiers.WORKERS} workers [{len(QUICK)} items]" in run()
+
+
+@pytest.mark.parametrize(("switch", "is_forked"), [("", True), ("1", False)])
+def test_one_switch_turns_forking_off(tmp_path, switch, is_forked):
+    (tmp_path / "probe.py").write_text("import sys; print('fileserver.cli.fs' in sys.modules)")
+    starter = (
+        "import os, subprocess, sys; from tests.support import forks; forks.install();"
+        f"subprocess.run([sys.executable, '-m', 'probe'], cwd={str(tmp_path)!r}, env=os.environ | forks.FORKED)"
+    )
+    output = subprocess.check_output([sys.executable, "-c", starter], cwd=ROOT, env=os.environ | {forks.SWITCH: switch})
+    assert output.strip() == str(is_forked).encode()

@@ -1,0 +1,84 @@
+"""The plugin for pytest that names the stages as they begin, and sums them up at the end."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import pytest
+
+from tests import tiers
+
+
+class Stage(NamedTuple):
+    folder: str
+    title: str
+
+
+STAGES = {
+    "stage1": Stage("tests/stage1_fileserver", "stage 1, a file server without Raft"),
+    "stage2": Stage("tests/stage2_statemachine", "stage 2, Raft as a state machine"),
+    "stage3": Stage("tests/stage3_raftnode", "stage 3, the Raft node"),
+    "stage4": Stage("tests/stage4_cluster", "stage 4, clusters of real servers"),
+    "stage5": Stage("tests/stage5_evidence", "stage 5, simulation and other evidence"),
+    "stage6": Stage("tests/stage6_speed", "stage 6, the cost of requests"),
+    "product": Stage("tests/product", "the whole product at random"),
+    "project": Stage("tests/project", "the checkout and its documents"),
+}
+"""In the order in which they run."""
+_COMMANDS = {
+    tiers.QUICK: "bin/test         the most valuable tests of every stage, in three minutes",
+    tiers.FULL: "bin/test full    lint, types and all tests but the slowest, in about 12 minutes",
+    tiers.EVIDENCE: "bin/test all     also the slowest tests, coverage and all the evidence; before a release",
+}
+
+
+def what_else(tier: int) -> list[str]:
+    """Return lines that name the commands which run more than the tiers up to this one."""
+    commands = [f"  {text}" for limit, text in _COMMANDS.items() if limit > tier]
+    return ["There is more:", *commands, "  bin/test --help  single stages and files"] if commands else []
+
+
+def _number_of(nodeid: str) -> int:
+    """Return the position of a test's stage. Tests outside the stages come last."""
+    return next((at for at, stage in enumerate(STAGES.values()) if nodeid.startswith(f"{stage.folder}/")), len(STAGES))
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not tiers.is_chosen_by_hand(config):
+        items.sort(key=lambda item: _number_of(item.nodeid))
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if not tiers.is_chosen_by_hand(config) and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_Report(config))
+
+
+class _Report:
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._titles = [*(stage.title for stage in STAGES.values()), "other tests"]
+        self._outcomes: defaultdict[int, Counter[str]] = defaultdict(Counter)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        stage = _number_of(report.nodeid)
+        terminal = self._config.pluginmanager.get_plugin("terminalreporter")
+        if stage not in self._outcomes and terminal is not None:
+            terminal.write(f"\n{self._titles[stage]}\n", bold=True, flush=True)
+        outcome, _, _ = self._config.hook.pytest_report_teststatus(report=report, config=self._config)
+        self._outcomes[stage][outcome] += bool(outcome)  # A setup or teardown that passes has none.
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Iterator[None]:
+        """Write the summary after pytest's own details."""
+        result = yield
+        if self._outcomes:
+            terminalreporter.section("stages")
+            for stage, outcomes in sorted(self._outcomes.items()):
+                counts = ", ".join(f"{outcome}: {count}" for outcome, count in outcomes.most_common() if count)
+                terminalreporter.line(f"{self._titles[stage]:<42}{counts}")
+            if (limit := tiers.limit_of(self._config)) <= tiers.QUICK:  # After longer runs, bin/test says it.
+                terminalreporter.line("\n".join(["", *what_else(limit)]))
+        return result
