@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fileserver.model.files import FOLDER, File, Name
-from fileserver.model.names import path_of
+from fileserver.model.names import is_too_long, path_of
 from fileserver.mount.answers import Listed
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.interface import LEAF_BYTES_MAX, Entry, Stat
@@ -76,6 +76,7 @@ class Listing:
         directory, generation = self.directory, self._nodes.generation
         prefix, marker = directory.name, directory.file
         listed = await (self._list(prefix, prefix + after) if after else self._first_page(prefix))
+        hidden = await self._hidden_by_next_page(listed)
         if directory is not self._nodes.root and (after or not listed):
             await self._coherence.refresh(directory)
             may_be_back = not listed and directory.file.version != marker.version
@@ -85,9 +86,18 @@ class Listing:
         self._last = next(reversed(files)) if len(listed) == PAGE_FILES else None
         self._page, self._generation = {}, generation
         for name, file in files.items():
-            if name != after and _is_valid(_leaf_of(name)) and name + b"/" not in files:
+            is_hidden = name + b"/" in files or prefix + name in hidden
+            if name != after and _is_valid(_leaf_of(name)) and not is_hidden:
                 self._page[len(self._names)] = file
                 self._names.append(name)
+
+    async def _hidden_by_next_page(self, listed: Listed) -> set[Name]:
+        """Return the files of a full page that share their name with a folder on a later page."""
+        if len(listed) < PAGE_FILES:
+            return set()
+        last = path_of(listed[-1][0])
+        doubtful = [name for name, file in listed if file.version and path_of(name) + b"/" > last]
+        return {name for name in doubtful if not is_too_long(name + b"/") and await self._remote.list(name + b"/", 1)}
 
     async def _first_page(self, prefix: Name) -> Listed:
         answers, number = self._nodes.answers, self.directory.number

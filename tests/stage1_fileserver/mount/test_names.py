@@ -11,6 +11,7 @@ from threading import Barrier, Event
 import pytest
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from fileserver.mount.listings import PAGE_FILES
 from tests.support.mounts import error_of
 
 
@@ -126,6 +127,17 @@ def test_a_directory_hides_a_file_with_its_name_whatever_sorts_between_them(a, c
     assert [(a / name).is_dir() for name in ("x", "y")] == [True, False]
     assert (a / "z%").is_file()
     assert os.listdir(a).count("x") == 1
+
+
+@pytest.mark.parametrize("between", [(), ("x-1",)])
+def test_a_directory_hides_a_file_that_is_on_an_earlier_page(a, client, folder, between):
+    first_page = [*(f"{number:04}" for number in range(PAGE_FILES - 1 - len(between))), "x", *between]
+    with client.transaction() as batch:
+        for leaf in first_page:
+            batch.write(f"{folder}many/{leaf}", b"")
+    client.write(f"{folder}many/x/inside", b"")
+    with os.scandir(a / "many") as entries:
+        assert sorted((each.name, each.is_dir()) for each in entries) == [(leaf, leaf == "x") for leaf in first_page]
 
 
 @pytest.fixture
