@@ -96,14 +96,21 @@ class Mounted:
     """A process of ``bin/fs mount``. At the end of its ``with`` block it is gone, and so is its mount."""
 
     def __init__(
-        self, servers: Sequence[str], path: Path, *arguments: str | Path, options: Sequence[Any] = (), **popen: Any
+        self,
+        servers: Sequence[str],
+        path: Path,
+        *arguments: str | Path,
+        options: Sequence[Any] = (),
+        program: Sequence[str] = (),
+        **popen: Any,
     ) -> None:
-        """Start ``bin/fs OPTIONS mount ARGUMENTS PATH``. Call `ready` to wait for it."""
+        """Start ``bin/fs OPTIONS mount ARGUMENTS PATH``. ``program`` replaces ``bin/fs``. Call `ready` to wait."""
         if not is_mounted(path):
             path.mkdir(exist_ok=True)
         self.path: Final = path
         self._errors: Final = tempfile.TemporaryFile()  # noqa: SIM115 - closed by __exit__
-        command = program_command("fs", "--servers", ",".join(servers), *options, "mount", *arguments, path)
+        words = "--servers", ",".join(servers), *options, "mount", *arguments, path
+        command = [*(program or program_command("fs")), *map(str, words)]
         popen.setdefault("env", program_environment())
         self.process: Final = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=self._errors, text=True, **popen

@@ -1,0 +1,71 @@
+"""Problems that the search finds, and that aren't fixed yet. A release has none.
+
+The search counts such a failure, and goes on with the next example. ``test_known_failures.py`` expects each example
+below to fail, so whoever fixes a problem is told to remove its entry, and to keep a plain test instead.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from tests.product.steps import Call, call
+
+
+class Known(NamedTuple):
+    complaint: str
+    """A regular expression for the beginning of the failure. Keep it narrow, or it will hide other problems."""
+    example: Sequence[Call]
+    after: str = ""
+    """A step that has to come earlier."""
+
+
+_WRITE, _CHECK = call("write", way="client"), call("check_standby")
+KNOWN_FAILURES = {
+    "revert -r and restore --only change a file that a mount has locked": Known(
+        "(revert_folder|restore_some): it has succeeded, although a mount has locked",
+        [call("keep_everything"), _WRITE, call("open_in_mount"), call("append"), call("revert_folder")],
+    ),
+    "revert -r and copy displace a lock that is held": Known(
+        r"(revert_folder: .* a lock .*, but is a|(copy_once|\w+_standby|switch_over): .* should have stayed a lock)",
+        [call("keep_everything"), _WRITE, call("take_lock"), call("revert_folder", age=2)],
+    ),
+    "get --delete deletes a local file that has the name of a lock": Known(
+        r"get\w*: it has deleted local files because the cluster has locks of their names",
+        [call("write_locally"), call("write", name="a/db"), call("take_lock"), call("get")],
+    ),
+    "a standby's report doesn't cover touch": Known(
+        r"(\w+_standby|switch_over): after a success, .* has the wrong expiry",
+        [_WRITE, call("start_standby"), *[call("touch"), _CHECK, call("touch", seconds=0), _CHECK] * 5],
+        after="touch",
+    ),
+    "a standby whose user can't read everything reports no delay": Known(
+        r"\w+: the standby reports no delay, although its user may read only a part",
+        [_WRITE, call("work_as_anna"), call("start_standby")],
+    ),
+    "a standby in the wrong direction empties the main cluster": Known(
+        "start_standby: it has deleted .*, which never came from this source",
+        [
+            *(call("write", name=name) for name in ("a/b", "a/db", "ab")),
+            call("switch_over"),
+            call("write", name="z/b"),
+            call("start_standby"),
+        ],
+    ),
+    "status --json and members need a majority if the user signs in": Known(
+        "inspect_outage: it needs a majority", [call("inspect_outage", command="status --json")]
+    ),
+    "the machines can't all get new addresses at once": Known(
+        "(?s)move_machines: a server doesn't start: .*several servers", [call("move_machines", count=3)]
+    ),
+    "the old majority serves again after recover": Known(
+        "write_to_old_servers: after a success", [call("recover"), call("write_to_old_servers")]
+    ),
+}
+
+
+def explanation_of(complaint: str, steps: Sequence[str]) -> str | None:
+    """Return the name of the known failure that this is."""
+    for name, known in KNOWN_FAILURES.items():
+        if re.match(known.complaint, complaint) and known.after in {"", *steps}:
+            return name
+    return None

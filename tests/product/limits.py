@@ -1,0 +1,53 @@
+"""Limits that are lowered, so that eight names fill several pages and batches.
+
+``python -m tests.product.limits fs ...`` runs a program of ``bin/`` with them.
+"""
+
+import sys
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
+from fileserver.cli.__main__ import main
+
+PROGRAM = (sys.executable, "-P", "-m", __spec__.name)
+_LIMITS = {
+    "fileserver": {
+        "store.tables.history.history.History.__init__.__defaults__": (0, 8)
+    },  # The changes that it has at least.
+    "fs": {"client.operations.PAGE_FILES": 2},
+    "cp": {"cli.fs_commands.files.organizing._TRANSACTION_FILES": 2},
+    "revert": {"client.sync.revert.TRANSACTION_FILES": 2},
+    "restore": {"backup.batches.BATCH_FILES": 2, "backup.partial.writing._BATCH_FILES": 2},
+    "copy": {
+        "backup.batches.BATCH_FILES": 2,
+        "backup.standby.comparing.PAGE_FILES": 2,
+        "backup.standby.following._JOINED_FILES_MAX": 2,
+        "backup.standby.following._CONFIRM_SECONDS": 0.05,
+        "cli.fs_commands.admin.standby._LOOK_SECONDS": 0.03,
+        "cli.fs_commands.admin.standby._REPORT_SECONDS": 0,
+    },
+    # The others are raised. A busy machine mustn't cost a lock, and no change may happen behind the model's back.
+    "lock": {"client.locks.contender.REPLY_SECONDS": 60},
+    "mount": {
+        "mount.listings.PAGE_FILES": 2,
+        "mount.lease.LEASE_SECONDS": 60,
+        "mount.directory_times._PAUSE_SECONDS": 3600,
+        "mount.directory_times.UNSAVED_SECONDS_MAX": 3600,
+    },
+}
+"""By a word of the command line, since importing every module would slow each program down."""
+
+
+@contextmanager
+def small_limits(words: Collection[str]) -> Iterator[None]:
+    with ExitStack() as stack:
+        for word in _LIMITS.keys() & words:
+            for name, value in _LIMITS[word].items():
+                stack.enter_context(patch(f"fileserver.{name}", value))
+        yield
+
+
+if __name__ == "__main__":
+    with small_limits(sys.argv):
+        main()

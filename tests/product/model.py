@@ -1,0 +1,191 @@
+"""What users were promised. The model knows files and permissions, and nothing of the implementation.
+
+1. Status 0 means that all of it was done. Any other status has changed only what the manual allows.
+2. Every way in shows the same files.
+3. Every backup restores its instant, and a standby that reports a version has it.
+4. A held lock survives every command that wasn't told to remove it, and a released one never comes back.
+5. Nobody gains access, unless an admin was told.
+6. No change reaches a cluster that the user didn't name.
+7. If ``health`` exits with 0, the cluster can lose a server, or says that it can't.
+
+A step says what it has asked for (`Intent`), and `check_outcome` compares that with the files before and after.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
+
+import attrs
+
+NAMES = ("a/b", "a/c d", "a/d/e", "a/db", "a/db-wal", "a", "ab", "z/b")
+"""The paths that all steps share, within the example's folder. ``a`` is both a file and a folder."""
+SUBFOLDERS = ("a/", "z/", "a/d/")
+FOLDERS = ("a/", "", *SUBFOLDERS)
+MAX_FILE_BYTES = 160_000
+SIZES = (9, 9, 9, 0, 5000, 140_000, MAX_FILE_BYTES)
+"""Small, medium and large files take different paths through the servers."""
+PARTLY_DONE = 5
+
+
+class Broken(Exception):
+    """The product has broken a promise."""
+
+
+def require(condition: object, complaint: str) -> None:
+    if not condition:
+        raise Broken(complaint)
+
+
+class File(NamedTuple):
+    content: bytes
+    expires: bool = False
+    has_lock_mark: bool = False
+    is_private: bool = False
+    """Whether only the owner may read it. The model demands that this stays, but never that it ends."""
+
+    @property
+    def is_lock(self) -> bool:
+        """A copy of a lock has the mark too, but never expires."""
+        return self.has_lock_mark and self.expires
+
+    def __repr__(self) -> str:
+        kind = "private " * self.is_private + ("lock" if self.is_lock else "file")
+        remarks = " that expires" * self.expires + " with a lock's mark" * (self.has_lock_mark and not self.expires)
+        return f"a {kind} of {len(self.content)} bytes ({self.content[:12]!r}){remarks}"
+
+
+class Tree(NamedTuple):
+    """What a folder or a local directory has at one instant."""
+
+    files: Mapping[str, File]
+    markers: Collection[str] = ()
+    """The folders that exist even without files. The model takes these as it finds them."""
+
+    def under(self, prefix: str) -> dict[str, File]:
+        return {name: file for name, file in self.files.items() if name.startswith(prefix)}
+
+    def data_under(self, prefix: str) -> dict[str, File]:
+        """Return the files that commands for many files act on."""
+        return {name: file for name, file in self.under(prefix).items() if not file.is_lock}
+
+    def names(self) -> set[str]:
+        return {*self.files, *self.markers}
+
+    def has_folder(self, folder: str) -> bool:
+        return any(name.startswith(folder) for name in self.names())
+
+    def has_lock(self, name: str) -> bool:
+        return name in self.files and self.files[name].is_lock
+
+
+def have_clash(names: Iterable[str], near: str = "") -> bool:
+    """Return whether a name is both a file and a folder, in or above ``near``. No directory can hold both."""
+    names = {*names, near}
+    relevant = [name + "/" for name in names if name.startswith(near) or near.startswith(name + "/")]
+    return any(other.startswith(folder) for folder in relevant for other in names)
+
+
+@attrs.frozen
+class Intent:
+    """What a command was asked to do."""
+
+    changes: Mapping[str, File | None] = attrs.Factory(dict)
+    """What these names have after a success. All others stay as they are."""
+    obstacle: str = ""
+    """Why the command has to fail."""
+    may_fail: bool = False
+    """Whether the manual gives the command a reason to fail."""
+    optional: Collection[str] = ()
+    """The names that even a success may leave as they are."""
+    goes_on: bool = False
+    """Whether any failure may leave a part done, not only one with status 5."""
+    may_exceed_quota: bool = False
+
+
+def is_as_wanted(file: File | None, wanted: File | None) -> bool:
+    return file == wanted or (wanted is not None and file == wanted._replace(is_private=True))
+
+
+def check_outcome(before: Tree, after: Tree, status: int, intent: Intent) -> None:
+    """Check promise 1. Promises 3, 4 and 6 follow from what the steps put into the intent."""
+    may_have_changed = status in {0, PARTLY_DONE} or intent.goes_on
+    for name in sorted({*before.files, *after.files, *intent.changes}):
+        old, new, wanted = before.files.get(name), after.files.get(name), intent.changes.get(name)
+        if name in intent.changes and may_have_changed and is_as_wanted(new, wanted):
+            continue
+        if name in intent.changes and status == 0 and name not in intent.optional:
+            differs_otherwise = not (new and wanted and is_as_wanted(new._replace(expires=wanted.expires), wanted))
+            require(differs_otherwise, f"after a success, {name} has the wrong expiry: it is {new}")
+            raise Broken(f"after a success, {name} is {new or 'missing'}, but should be {wanted or 'missing'}")
+        require(new == old, f"{name} should have stayed {old or 'missing'}, but is {new or 'missing'}")
+    require(status or not intent.obstacle, f"it has succeeded, although {intent.obstacle}")
+    require(not status or intent.obstacle or intent.may_fail, "it has failed without a reason")
+
+
+class Instant(NamedTuple):
+    version: int
+    tree: Tree
+
+
+@attrs.define
+class Model:
+    """What one cluster has in the example's folder."""
+
+    tree: Tree = attrs.Factory(lambda: Tree({}))
+    instants: list[Instant] = attrs.Factory(list)
+    """The tree after each change."""
+    known_since: int | None = None
+    """The version from which a rule has kept every instant."""
+    permissions: dict[str, tuple[str, str]] = attrs.Factory(dict)
+    """A level and a prefix for ``anna`` and ``anyone``. The user ``admin`` may do everything."""
+    quotas: dict[str, tuple[str, int]] = attrs.Factory(dict)
+    """The maximum of ``--files`` or ``--bytes`` for some prefixes."""
+    lacks_room: bool = False
+    """Whether a disk was filled."""
+
+    def may(self, user: str, level: str, name: str) -> bool:
+        levels = ("read", "write", "admin")
+        given = [self.permissions[each] for each in (user, "anyone") if each in self.permissions]
+        return user == "admin" or any(
+            name.startswith(prefix) and levels.index(its) >= levels.index(level) for its, prefix in given
+        )
+
+    def seen_by(self, user: str, tree: Tree | None = None) -> Tree:
+        """Return the part of a tree, by default the present one, that a user may read."""
+        files, markers = tree or self.tree
+        readable = {name: file for name, file in files.items() if self.may(user, "read", name)}
+        return Tree(readable, {name for name in markers if self.may(user, "read", name)})
+
+    def instant(self, changes_ago: int) -> Instant:
+        return self.instants[max(0, len(self.instants) - 1 - changes_ago)]
+
+    def knows(self, instant: Instant) -> bool:
+        return self.known_since is not None and instant.version >= self.known_since
+
+    @property
+    def may_refuse_content(self) -> bool:
+        return bool(self.quotas) or self.lacks_room
+
+    def check_change(self, user: str, after: Tree, status: int, intent: Intent) -> None:
+        """Check a command's outcome, with the permissions (promise 5), quotas and limits that bind every command."""
+        allowed, obstacle = dict(intent.changes), intent.obstacle
+        for name, file in intent.changes.items():
+            if not self.may(user, "write", name):
+                why = f"{user} may not write {name}"
+            elif file and len(file.content) > MAX_FILE_BYTES:
+                why = f"{name} would be too large"
+            else:
+                continue
+            del allowed[name]
+            if name not in intent.optional and not is_as_wanted(self.tree.files.get(name), file):
+                obstacle = why
+        may_fail = intent.may_fail or not self.may(user, "write", "") or allowed != intent.changes
+        may_fail |= self.may_refuse_content and (any(allowed.values()) or not allowed)
+        intent = attrs.evolve(intent, changes=allowed, obstacle=obstacle, may_fail=may_fail)
+        check_outcome(self.tree, after, status, intent)
+        for prefix, (unit, maximum) in self.quotas.items():
+            old, new = (_usage(tree.under(prefix), unit) for tree in (self.tree, after))
+            require(new <= max(old, maximum) or intent.may_exceed_quota, f"the quota of '{prefix}' is exceeded")
+
+
+def _usage(files: Mapping[str, File], unit: str) -> int:
+    return len(files) if unit == "--files" else sum(len(file.content) for file in files.values())

@@ -1,0 +1,115 @@
+"""Bugs that the product once had, to prove that the search finds such bugs.
+
+``python -m tests.product.planted_bugs`` plants each in a copy of the source, searches, and prints how long that took.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+import click
+
+from tests.support.clusters import ROOT, program_environment
+
+
+class Bug(NamedTuple):
+    fix: str
+    """The commit that has fixed it."""
+    subjects: str
+    """The steps that have to meet."""
+    file: str
+    right: str
+    wrong: str
+
+
+_ADMIN = "cli/fs_commands/admin"
+# fmt: off
+BUGS = {
+    "restore-skips-a-file-and-succeeds": Bug("c837eeb0", "backups",
+        f"{_ADMIN}/restore_only.py", 'if report.counts["skipped"]:', "if False:"),
+    "purge-misses-the-old-folder": Bug("5416c32e", "past,folders",
+        f"{_ADMIN}/keeping.py", "recursive and _note_on_move(", "False and _note_on_move("),
+    "mount-keeps-sizes-after-restore": Bug("fbb660d2", "backups,costly",
+        "mount/coherence.py", "self._nodes.start_over()", "pass"),
+    "open-files-show-undone-content": Bug("feb9f83f", "backups,locks,costly",
+        "mount/nodes.py", "if node.handles and not (node.is_private or node.is_taken):", "if False:"),
+    "failed-handshake-aborts-mount": Bug("34efc223", "backups,costly",
+        "client/drivers/nonblocking.py", "handshake(channel.close,", "handshake(encrypted.close,"),
+    "join-token-outlives-its-admin": Bug("f7487ea0", "members,costly",
+        "server/backend/admissions.py", "users.rights(None).has_all or terms", "True or terms"),
+    "health-overlooks-a-full-disk": Bug("1c5c6482", "servers,costly",
+        "model/problems.py", "elif size_bytes and free_bytes <", "elif False and free_bytes <"),
+    "health-overlooks-the-old-cluster": Bug("7d404c77", "members,costly",
+        f"{_ADMIN}/verdict.py", " + [*_rivals(rows, newest)]", ""),
+    "health-judges-another-cluster": Bug("6c83ecde", "members,costly",
+        f"{_ADMIN}/health.py", "return as_named(rows, given, cluster_id)", "return rows"),
+    "join-succeeds-without-joining": Bug("7bb05214", "members,costly",
+        "cli/fileserver_setup.py", "joining.check_membership(config, token)", "pass"),
+    "old-server-leaves-with-its-replacement": Bug("437f3838", "members,costly",
+        f"{_ADMIN}/members.py", "if joining and joining <= set(ids):", "if False:"),
+    "revert-deletes-held-locks": Bug("c1a73d0b", "past,locks",
+        "model/lock_marks.py", "return now if now is not None and is_live_lock(now) else None", "return None"),
+    "restore-displaces-a-holder": Bug("2ff50805", "backups,locks",
+        "backup/partial/writing.py", "elif step.present and is_live_lock(step.present):", "elif False:"),
+    "put-deletes-a-lock": Bug("17bc58e0", "folders,locks",
+        "client/sync/put.py", "or self._is_lock(path)", ""),
+    "lock-lets-get-delete-everything": Bug("08a3d936", "folders,locks",
+        "client/sync/get.py", "ignored = locks if self._transfer.rules.deletes else set()", "ignored = set()"),
+    "election-ignores-lower-versions": Bug("55ec5e67", "copies,locks,costly",
+        "client/locks/election.py", "self._must_read, self._version = True, 0", "self._must_read = True"),
+    "large-patch-blocks-restore": Bug("fe6b2d57", "backups,past,costly",
+        "protocol/grammar.py", "bytes_max + self._extra_bytes", "bytes_max"),
+}
+# fmt: on
+
+
+def search_for(bug: Bug, variables: dict[str, str]) -> str:
+    """Return the output of a search in a copy of the checkout that has this bug."""
+    with TemporaryDirectory() as directory:
+        checkout = Path(directory)
+        for name in ("fileserver", "raftnode", "statemachine", "tests"):
+            shutil.copytree(ROOT / name, checkout / name, ignore=shutil.ignore_patterns("stage[0-9]*"))
+        shutil.copy(ROOT / "pyproject.toml", checkout)
+        file = checkout / "fileserver" / bug.file
+        file.write_text(file.read_text().replace(bug.right, bug.wrong))
+        command = [sys.executable, "-m", "pytest", "-q", "tests/product/test_product.py"]
+        environment = program_environment(checkout) | variables
+        return subprocess.run(
+            command, cwd=checkout, env=environment, capture_output=True, text=True, check=False
+        ).stdout
+
+
+@click.command()
+@click.argument("names", nargs=-1, type=click.Choice([*BUGS]))
+@click.option("--seconds", default=180, show_default=True, help="How long to search for each bug.")
+@click.option("--seed", default="1", show_default=True, help="A number, or new.")
+@click.option("--focus", is_flag=True, help="Use only the subjects that each bug needs.")
+def main(names: tuple[str, ...], seconds: int, seed: str, focus: bool) -> None:
+    """Search for planted bugs, by default all. The exit status is 1 if one isn't found."""
+    missed = 0
+    for name in names or BUGS:
+        variables = {
+            "PRODUCT_SECONDS": str(seconds),
+            "PRODUCT_SEED": seed,
+            "PRODUCT_SUBJECTS": BUGS[name].subjects * focus,
+            "PRODUCT_SHORTEN_SECONDS": "0",
+            "PRODUCT_PATIENCE": os.environ.get("PRODUCT_PATIENCE", "30"),
+        }
+        output = search_for(BUGS[name], variables)
+        summaries = re.findall(r"(?m)^(seed \d+: .*)\n(.*)", output)
+        if not summaries:
+            raise click.ClickException(f"the search for {name} didn't run:\n{output}")
+        is_found = len(summaries) > 1  # A failure repeats the summary.
+        missed += not is_found
+        summary, complaint = summaries[min(1, len(summaries) - 1)]
+        click.echo(f"{'found ' if is_found else 'missed'} {name}: {summary}" + f"\n       {complaint}" * is_found)
+    sys.exit(missed > 0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,180 @@
+"""Makes random examples, runs them, and shortens one that fails.
+
+Hypothesis isn't used, because its shrinker needs hundreds of runs, and one run takes seconds here.
+"""
+
+import pkgutil
+import time
+import traceback
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from importlib import import_module
+from random import Random
+from typing import NamedTuple
+
+from tests.product import steps
+from tests.product.known_failures import explanation_of
+from tests.product.model import NAMES, Broken
+from tests.product.steps import STEPS, Call, Step
+from tests.product.world import Skipped, World
+from tests.support.mounts import time_limit
+
+for _module in pkgutil.iter_modules(steps.__path__):
+    import_module(f"{steps.__name__}.{_module.name}")
+SUBJECTS = {each.subject for each in STEPS.values()}
+_STEPS_PER_EXAMPLE = 30
+_COSTLY_SHARE = 0.2
+_DEALS_MAX = 40
+
+
+class Failure(NamedTuple):
+    calls: Sequence[Call]
+    """The calls that weren't skipped. The last has failed."""
+    complaint: str
+    script: str
+
+    def __str__(self) -> str:
+        return (
+            f"{self.complaint}\n\nTo repeat it, paste this into a shell:\n\n"
+            f".venv/bin/python -m tests.product.replay <<'END'\n{self.script}END\n\n"
+            f"The steps were:\n{''.join(f'    {each},{chr(10)}' for each in self.calls)}"
+        )
+
+
+# Making examples
+
+
+def _draw(random: Random, step: str, names: Sequence[str], **fixed: object) -> Call:
+    """Draw a step's arguments, with only some of the names."""
+    arguments = {
+        key: random.choice([each for each in values if each not in NAMES or each in names])
+        for key, values in STEPS[step].choices.items()
+    }
+    return Call(step, arguments | fixed)
+
+
+def _opening(random: Random, chosen: dict[str, Step], names: Sequence[str]) -> list[Call]:
+    """Return some files, and the scene for each subject, in any order."""
+    calls = [_draw(random, "write", [name], way="client") for name in names if random.random() < 0.8]
+    for name in (name for name, step in chosen.items() if step.opens and random.random() < 0.7):
+        calls.insert(random.randint(len(calls) // 2, len(calls)), _draw(random, name, names))
+    return calls
+
+
+def random_example(random: Random, focus: Collection[str] = ()) -> list[Call]:
+    """Return an example with a few subjects and names. They meet more often than if every example had them all.
+
+    ``focus`` fixes the subjects. Costly steps are then included only if it has the word ``costly``.
+    """
+    is_costly = "costly" in focus if focus else random.random() < _COSTLY_SHARE
+    affordable = {name: step for name, step in sorted(STEPS.items()) if is_costly or not step.is_costly}
+    subjects = focus or random.sample(sorted({step.subject for step in affordable.values()} - {"files"}), 3)
+    chosen = {name: step for name, step in affordable.items() if step.subject in {"files", *subjects}}
+    names = random.sample(NAMES, random.randint(2, 5))
+    totals = Counter()
+    for step in chosen.values():
+        totals[step.subject] += step.weight
+    weights = [step.weight / totals[step.subject] * (1.5 if step.subject == "files" else 1) for step in chosen.values()]
+    body = [_draw(random, name, names) for name in random.choices([*chosen], weights, k=_STEPS_PER_EXAMPLE)]
+    return _opening(random, chosen, names) + body
+
+
+def _cards() -> Iterator[tuple[str, dict[str, object]]]:
+    """Yield each cheap step, once for each way in and each command."""
+    for name, step in sorted(STEPS.items()):
+        key = next((each for each in ("way", "command") if each in step.choices), None)
+        if not step.is_costly:
+            yield from ((name, {key: value}) for value in step.choices[key]) if key else [(name, {})]
+
+
+# Running them
+
+
+class Search:
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.examples = 0
+        self.done: list[Call] = []
+        self.known = Counter[str]()
+        """How often each known failure has ended an example."""
+
+    def run(self, example: Sequence[Call]) -> Failure | None:
+        """Run an example up to its first failure."""
+        world, done = self.world, []
+        self.examples += 1
+        world.begin()
+        try:
+            for each in example:
+                done.append(each)
+                try:
+                    with time_limit():
+                        each.run(world)
+                except Skipped:
+                    done.pop()
+                world.check_rest()
+            world.end()
+        except Exception as error:  # noqa: BLE001 - a traceback of a program is a finding too
+            complaint = str(error) if isinstance(error, Broken) else traceback.format_exc()
+            said = f"\nThe last command ended with status {world.last.status}: {world.last.errors[-1000:]}"
+            failure = Failure(done, f"{done[-1].step}: {complaint}{said}", world.script())
+            try:
+                world.end()
+            except Exception:  # noqa: BLE001 - new clusters are the remedy for anything
+                world.is_spoilt = True
+            return failure
+        finally:
+            self.done += done
+        return None
+
+    def new_failure(self, example: Sequence[Call]) -> Failure | None:
+        """Run an example, and only count a failure that is known."""
+        failure = self.run(example)
+        if failure and (name := explanation_of(failure.complaint, [each.step for each in failure.calls])):
+            self.known[name] += 1
+            return None
+        return failure
+
+    def tour(self, seed: int) -> Failure | None:
+        """Run every cheap step in random company. A step that is skipped gets another place."""
+        random, cards = Random(seed), [*_cards()]
+        for _ in range(_DEALS_MAX):
+            if not cards:
+                break
+            random.shuffle(cards)
+            names, start = random.sample(NAMES, 4), len(self.done)
+            hand = cards[: 2 * _STEPS_PER_EXAMPLE]
+            subjects = {STEPS[step].subject for step, _ in hand}
+            chosen = {name: it for name, it in STEPS.items() if it.subject in subjects and not it.is_costly}
+            example = [_draw(random, step, names, **fixed) for step, fixed in hand]
+            if failure := self.new_failure(_opening(random, chosen, names) + example):
+                return failure
+            done = self.done[start:]
+            cards = [
+                (step, fixed)
+                for step, fixed in cards
+                if not any(it.step == step and fixed.items() <= it.arguments.items() for it in done)
+            ]
+        return None
+
+    def explore(self, seed: int, seconds: float, focus: Collection[str] = ()) -> Failure | None:
+        """Run random examples until one fails or the time is up."""
+        assert {*focus} <= {*SUBJECTS, "costly"}, f"the subjects are {sorted(SUBJECTS)}"
+        random, deadline = Random(seed), time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            if failure := self.new_failure(random_example(random, focus)):
+                return failure
+        return None
+
+    def shorten(self, failure: Failure, seconds: float) -> Failure:
+        """Take out ever smaller parts of an example, as long as the same step still fails."""
+        deadline, size = time.monotonic() + seconds, len(failure.calls) // 2
+        while size:
+            end = len(failure.calls) - 1
+            while end > 0 and time.monotonic() < deadline:
+                start = max(0, end - size)
+                shorter = self.new_failure([*failure.calls[:start], *failure.calls[end:]])
+                if shorter and shorter.calls[-1] == failure.calls[-1]:
+                    failure = shorter
+                end = min(start, len(failure.calls) - 1)
+            size //= 2
+        return failure

@@ -1,0 +1,62 @@
+"""The steps, with one module for each subject. A step does one thing that a user might do, and checks the outcome.
+
+A step's arguments are drawn in advance from the choices in its decorator. So an example is plain data, and still runs
+when other steps are taken out. A step that doesn't fit the state calls `assume`. No step aims at a particular bug.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+
+class Step(NamedTuple):
+    function: Callable[..., None]
+    choices: Mapping[str, Sequence[object]]
+    runs: Sequence[str]
+    """The commands of ``bin/fs`` that it covers."""
+    weight: float
+    opens: bool
+    """Whether it sets the scene for its subject, and so often comes first."""
+    is_costly: bool
+    """Whether it takes seconds. Only a longer search has such steps."""
+
+    @property
+    def subject(self) -> str:
+        return self.function.__module__.rpartition(".")[2]
+
+
+STEPS: dict[str, Step] = {}
+COMMANDS_WITHOUT_STEP = {
+    "certificates": "it only makes local files, and clusters of init make their own certificates",
+    "completion": "it prints a fixed script",
+    "complete": "only shells call it, and tests/stage1_fileserver/cli runs real ones",
+    "members add": "machines join a cluster of init with a token, and members replace shares its code",
+}
+
+
+class Call(NamedTuple):
+    """A step with its arguments. Those that are left out have their first choices."""
+
+    step: str
+    arguments: dict[str, object]
+
+    def run(self, world: object) -> None:
+        step = STEPS[self.step]
+        step.function(world, **{name: values[0] for name, values in step.choices.items()} | self.arguments)
+
+    def __repr__(self) -> str:
+        return f"call({', '.join([repr(self.step), *(f'{name}={it!r}' for name, it in self.arguments.items())])})"
+
+
+def call(step: str, **arguments: object) -> Call:
+    return Call(step, arguments)
+
+
+def step(*runs: str, weight: float = 1, opens: bool = False, is_costly: bool = False, **choices: Sequence[object]):
+    """Register a function as a step that runs these commands of ``bin/fs``."""
+
+    def register(function: Callable[..., None]) -> Callable[..., None]:
+        assert function.__name__ not in STEPS
+        STEPS[function.__name__] = Step(function, choices, runs, weight, opens, is_costly)
+        return function
+
+    return register

@@ -1,0 +1,116 @@
+"""Backups, and restoring them in part or as a whole."""
+
+import copy
+import shutil
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.product import clusters
+from tests.product.model import FOLDERS, SUBFOLDERS, Instant, Intent, Model, check_outcome, have_clash, require
+from tests.product.steps import step
+from tests.product.steps.files import json_lines
+from tests.product.steps.folders import tree_at
+from tests.product.steps.locks import locked_in_mount
+from tests.product.world import assume
+
+
+class Backup(NamedTuple):
+    path: Path
+    model: Model
+
+
+def _new_backup(world, path):
+    world.notes["backup"] = Backup(path, copy.deepcopy(world.model))
+    world.manage("restore", "--check", path)
+
+
+def last_backup(world):
+    if "backup" not in world.notes:
+        back_up_to_file(world)
+    return world.notes["backup"]
+
+
+@step("backup", "restore", opens=True)
+def back_up_to_file(world):
+    path = world.directory / f"backup-{world.number()}"
+    world.cleanups.callback(path.unlink, missing_ok=True)
+    world.manage("backup", path)
+    _new_backup(world, path)
+
+
+@step("backup", keep=(1, 2))
+def back_up_into_directory(world, keep):
+    series = world.directory / f"backups-of-{world.here.name}"
+    world.cleanups.callback(shutil.rmtree, series, ignore_errors=True)
+    world.manage("backup", "--into", series, "--keep", keep)
+    _new_backup(world, series / "latest")
+    tree, saved = world.model.tree, tree_at(series / "latest" / "files" / world.top).files
+    for name in {*tree.files, *saved}:
+        found, wanted = saved.get(name), tree.files.get(name)
+        if not (have_clash(tree.names(), near=name) or tree.has_lock(name)):
+            require(found and wanted and found.content == wanted.content, f"the backup has {found} as {name}")
+    require(world.here.generation or len([*series.glob("2*")]) <= keep, f"more than {keep} backups are left")
+
+
+@step("restore", weight=4, folder=FOLDERS, into=(None, None, *SUBFOLDERS), overwrites=(True, True, False))
+def restore_some(world, folder, into, overwrites):
+    backup, now = last_backup(world), world.model.tree
+    saved, target = backup.model.tree, folder if into is None else into
+    wanted = {target + name.removeprefix(folder): file for name, file in saved.data_under(folder).items()}
+    markers = {target + name.removeprefix(folder) for name in saved.markers if name.startswith(folder)}
+    present = wanted.keys() & now.files.keys()
+    differing = {name for name in present if now.files[name][:3] != wanted[name][:3]}
+    spared = {name for name in present if now.has_lock(name) or not overwrites}
+    locked = overwrites and locked_in_mount(world, differing - spared)
+    options = *(["--into", world.top + target] if into else []), *["--overwrite"] * overwrites
+    result = world.fs("restore", backup.path, "--only", world.top + folder, *options)
+    require(result.status or not locked, f"it has succeeded, although a mount has locked {locked}")
+    may_fail = bool(spared or (markers & {*now.markers} and not overwrites))  # Their attributes may differ.
+    may_fail |= have_clash({*now.names(), *wanted, *markers}, near=target) or not wanted
+    may_fail |= bool(locked_in_mount(world, present))
+    changes = {name: file for name, file in wanted.items() if name not in spared and not locked}
+    obstacle = f"it has left {differing & spared} as they were" if differing & spared else ""
+    world.expect(result, Intent(changes, obstacle, may_fail, goes_on=True))
+
+
+def replace_cluster(world, cluster, *, keeps_authority):
+    """Lose a cluster with all of its disks, and make a new one of one server at its first address."""
+    assume(not world.unchecked)
+    world.is_spoilt = True
+    world.note("replace_cluster", cluster.name, *["--keep-authority"] * keeps_authority)
+    world.disconnect()
+    cluster.erase()
+    clusters.found({cluster: 1}, world.directory / "admin.token", keeps_authority=keeps_authority)
+    cluster.generation += 1
+    cluster.model, world.user = Model(), "admin"
+    if not keeps_authority and cluster.mount:  # The mount doesn't trust the new servers, but has to stay.
+        world.note("sleep", 3)
+        time.sleep(3)
+        cluster.check_processes()
+        cluster.unmount()
+        world.note("unmount", cluster.name)
+
+
+@step("restore", weight=2, is_costly=True, is_here=(True, False), keeps_authority=(True, True, False))
+def restore_everything(world, is_here, keeps_authority):
+    backup, cluster = last_backup(world), world.here if is_here else world.there
+    replace_cluster(world, cluster, keeps_authority=keeps_authority)
+    world.manage("restore", backup.path, on=cluster)
+    saved = backup.model
+    check_outcome(saved.tree, world.adopt(cluster), 0, Intent())
+    cluster.model.quotas = dict(saved.quotas)
+    users = {each["name"]: each for each in json_lines(world.manage("users", "--json", on=cluster))}
+    require(users.keys() == {"admin", "anna", *saved.permissions}, f"the users are {[*users]}")
+    for name in users.keys() - {"admin"}:
+        world.manage("users", "remove", name, on=cluster)
+    world.note("make_users", cluster.name)
+    world.make_users(cluster)
+    for then in [each for each in saved.instants if saved.knows(each)][-3:]:
+        _check_instant(world, cluster, then)
+
+
+def _check_instant(world, cluster, then: Instant):
+    admin = world.admin(cluster)
+    for name, file in then.tree.files.items():
+        require(admin.read(world.top + name, at=then.version).content == file.content, f"the past of {name} differs")

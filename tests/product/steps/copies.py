@@ -1,0 +1,170 @@
+"""Copies to the other cluster, the standby, and switching over."""
+
+import json
+import signal
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.product.clusters import PATIENCE_SECONDS, eventually
+from tests.product.model import FOLDERS, Intent, check_outcome, require
+from tests.product.steps import step
+from tests.product.steps.backups import replace_cluster
+from tests.product.steps.locks import held_locks
+from tests.product.world import Computed, Result, assume
+from tests.support.processes import Process
+
+
+class Standby(NamedTuple):
+    process: Process
+    output: Path
+    folder: str
+    deletes: bool
+    user: str
+    locks: set[str]
+    """Those that programs hold in the target."""
+
+
+def _copy(world, folder):
+    """Return the command, with a target about whose past the model then knows nothing."""
+    login = world.there.login()
+    world.there.model.known_since = None
+    servers = Computed(",".join(login.servers), f"$(servers {world.there.name})")
+    return "copy", world.top + folder, "--to", servers, "--to-ca", login.authority
+
+
+@step("copy", folder=FOLDERS)
+def copy_once(world, folder):
+    assume(not world.unchecked)
+    files, locks = world.visible.under(folder), held_locks(world, world.there)
+    reads_all = world.model.may(world.user, "read", folder)
+    result = world.fs(*_copy(world, folder))
+    changes = {name: file for name, file in files.items() if name not in locks}
+    may_fail = not reads_all or bool(locks & files.keys())
+    optional = [name for name, file in files.items() if file.is_lock]
+    with world.using(world.there):
+        world.expect(result, Intent(changes, may_fail=may_fail, optional=optional, goes_on=True))
+
+
+@step("copy", opens=True, folder=("", *FOLDERS), deletes=(True, True, False))
+def start_standby(world, folder, deletes):
+    assume(not world.unchecked)
+    source, target = world.model, world.there.model.tree
+    strangers = [name for name in target.under(folder) if all(name not in it.tree.files for it in source.instants)]
+    own = [name for name in source.tree.names() if name.startswith(folder)]
+    process, output = world.start_fs(*_copy(world, folder), "--follow", "--json", *["--delete"] * deletes)
+    world.notes["standby"] = Standby(process, output, folder, deletes, world.user, held_locks(world, world.there))
+    world.unchecked = world.there
+    has_caught_up = _catch_up(
+        world, may_refuse=deletes and any(it.startswith(folder) for it in target.names() - {*own})
+    )
+    is_swapped = deletes and len(strangers) > len(own) and not any(map(target.has_lock, strangers))
+    require(not (has_caught_up and is_swapped), f"it has deleted {strangers}, which never came from this source")
+
+
+def _reports(standby):
+    return [json.loads(line) for line in standby.output.read_text().split("\n")[:-1]]
+
+
+def _catch_up(world, *, may_refuse=False):
+    """Wait until the standby reports all changes up to now, and check it. Otherwise stop it, and return False."""
+    standby, model = world.notes["standby"], world.model
+    version, asked_at = world.observe(world.here).version, time.monotonic()
+    reads_all = model.may(standby.user, "read", standby.folder)
+    may_stall = not reads_all or world.there.model.may_refuse_content or bool(standby.locks)
+    world.note(before=f"sleep 1; fs {world.there.name} admin ls -lR {world.top}")
+
+    def look():
+        # The next line may have been computed already, but the one after it is newer than this moment.
+        waited_seconds, count = time.monotonic() - asked_at, len(_reports(standby))
+        eventually(lambda: len(_reports(standby)) > count + 1 or standby.process.poll() is not None, "it is silent")
+        if standby.process.poll() is not None:
+            return "ended"
+        report = _reports(standby)[-1]
+        if (report["version"] or 0) >= version and report["behind_seconds"] is not None:
+            return report["behind_seconds"] < waited_seconds and "caught up"
+        require(may_stall and report["problem"], f"it says {report}")
+        return "stalled"
+
+    state = eventually(look, f"the standby doesn't reach version {version}")
+    world.last = Result(standby.process.poll() or 0, errors=standby.output.with_suffix(".err").read_text())
+    if state != "caught up":
+        require(may_stall or (may_refuse and world.last.status == 2), "the standby has ended")
+        _stop(world, "KILL")
+        return False
+    require(reads_all, "the standby reports no delay, although its user may read only a part")
+    before, files = world.there.model.tree, model.tree.under(standby.folder)
+    after = world.adopt(world.there)
+    extra = (before.under(standby.folder).keys() | after.under(standby.folder).keys()) - files.keys()
+    # Without --delete, a file that has gone from the source stays as it was at some time, or expires.
+    changes = {name: None if standby.deletes else after.files.get(name) for name in extra} | files
+    changes = {name: file for name, file in changes.items() if name not in standby.locks}
+    check_outcome(before, after, 0, Intent(changes))
+    return True
+
+
+@step(weight=4)
+def check_standby(world):
+    assume(world.unchecked)
+    _continue(world)
+    _catch_up(world)
+
+
+def _signal(world, name):
+    standby = world.notes["standby"]
+    world.note(before=f"kill -{name} ${standby.output.name}")
+    standby.process.send_signal(signal.Signals[f"SIG{name}"])
+
+
+def _continue(world):
+    if world.notes.pop("standby is paused", False):
+        _signal(world, "CONT")
+
+
+@step()
+def pause_standby(world):
+    assume(world.unchecked)
+    _signal(world, "STOP")
+    world.notes["standby is paused"] = True
+
+
+def _stop(world, how):
+    standby, target = world.notes["standby"], world.there
+    _signal(world, how)
+    standby.process.wait(PATIENCE_SECONDS)
+    world.admin(target).exists(world.top)  # A change that was on its way is in the log before this read.
+    world.unchecked = None
+    before, after = target.model.tree, world.adopt(target)
+    inside = {name: after.files.get(name) for name in (*before.under(standby.folder), *after.under(standby.folder))}
+    check_outcome(before, after, 0, Intent(inside))
+
+
+@step(weight=0.7, how=("TERM", "KILL"))
+def stop_standby(world, how):
+    """Stop it when it is idle, since a change that it has just sent could arrive at any later time."""
+    assume(world.unchecked)
+    _continue(world)
+    if _catch_up(world):
+        _stop(world, how)
+        require(how == "KILL" or not world.notes["standby"].process.returncode, "its exit status isn't 0")
+
+
+@step()
+def switch_over(world):
+    if world.unchecked:
+        stop_standby(world, "TERM")
+    world.here, world.there, world.user = world.there, world.here, "admin"
+
+
+@step(weight=0.5, is_costly=True)
+def refill_from_standby(world):
+    """Lose the present cluster, and copy the other one into a new cluster at its address."""
+    if world.unchecked:
+        stop_standby(world, "TERM")
+    cluster = world.here
+    replace_cluster(world, cluster, keeps_authority=True)
+    world.note("make_users", cluster.name)
+    world.make_users(cluster)
+    world.adopt(cluster)
+    with world.using(world.there):
+        copy_once(world, "")

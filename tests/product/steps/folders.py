@@ -1,0 +1,145 @@
+"""The commands that work on many files: ``mv``, ``cp``, ``rm``, ``mkdir``, ``put`` and ``get``."""
+
+import os
+from pathlib import Path
+
+import attrs
+
+from tests.product.model import (
+    FOLDERS,
+    NAMES,
+    SIZES,
+    SUBFOLDERS,
+    File,
+    Intent,
+    Tree,
+    check_outcome,
+    have_clash,
+    require,
+)
+from tests.product.steps import step
+from tests.product.world import assume
+
+PATTERNS = ("", "", "b", "d")
+
+
+def excluding(pattern):
+    return ["--exclude", pattern] if pattern else []
+
+
+def included(files, folder, pattern):
+    """Return the files that ``--exclude`` leaves."""
+    return {name: file for name, file in files.items() if pattern not in name.removeprefix(folder).split("/")}
+
+
+@step("mv", "cp", weight=2, command=("mv", "cp"), source=NAMES + SUBFOLDERS * 3, target=NAMES + SUBFOLDERS * 3)
+def move_or_copy(world, command, source, target):
+    tree, is_folder = world.visible, source.endswith("/")
+    assume(tree.has_folder(source) if is_folder else source in tree.files)
+    if is_folder:
+        new_prefix = target.removesuffix("/") + "/"
+    elif target.endswith("/") or (target not in tree.files and tree.has_folder(f"{target}/")):
+        new_prefix = f"{target.removesuffix('/')}/{source.rpartition('/')[2]}"
+    else:
+        new_prefix = target
+    sources = tree.under(source) if is_folder else {source: tree.files[source]}
+    targets = {
+        new_prefix + name.removeprefix(source): file._replace(expires=file.expires and command == "mv")
+        for name, file in sources.items()
+    }
+    result = world.fs(command, *["-r"] * (is_folder and command == "cp"), world.top + source, world.top + target)
+    if (is_folder and new_prefix.startswith(source)) or sources.keys() & targets:
+        world.expect(result, Intent(obstacle="the target overlaps the source"))
+        return
+    moved = {new_prefix + name.removeprefix(source) for name in tree.markers if is_folder and name.startswith(source)}
+    may_fail = have_clash({*tree.names(), *targets, *moved}, near=new_prefix) or bool(moved & {*tree.markers})
+    world.expect(result, Intent((dict.fromkeys(sources) if command == "mv" else {}) | targets, may_fail=may_fail))
+
+
+@step("rm", name=NAMES + FOLDERS)
+def remove(world, name):
+    tree = world.visible
+    folder = name if name in FOLDERS else f"{name}/"
+    names = tree.under(folder) if tree.has_folder(folder) else tree.files.keys() & {name}
+    obstacle = "" if names or tree.has_folder(folder) else f"{name} doesn't exist"
+    world.expect(world.fs("rm", "-r", world.top + name), Intent(dict.fromkeys(names), obstacle))
+
+
+@step("mkdir", weight=0.3, folder=SUBFOLDERS)
+def make_folder(world, folder):
+    result = world.fs("mkdir", "-p", world.top + folder)
+    world.expect(result, Intent(may_fail=have_clash(world.model.tree.names(), near=folder)))
+    require(result.status or folder in world.model.tree.markers, f"{folder} doesn't exist")
+
+
+def tree_at(directory: Path) -> Tree:
+    """Return what a local directory has."""
+    files, folders = {}, set()
+    for parent, _, names in os.walk(directory):
+        prefix = f"{parent}/".removeprefix(f"{directory}/")
+        folders.add(prefix)
+        for name in names:
+            path = Path(parent, name)
+            files[prefix + name] = File(path.read_bytes(), is_private=not path.stat().st_mode & 0o077)
+    return Tree(files, folders)
+
+
+def as_local(file):
+    return File(file.content, is_private=file.is_private)
+
+
+@step(weight=2, opens=True, name=NAMES, size=SIZES, mode=("644", "644", "600"))
+def write_locally(world, name, size, mode):
+    assume(not have_clash({*tree_at(world.local).names(), name}))
+    path, data = world.local / name, world.data(size)
+    world.note("install", "-D", "-m", mode, "/dev/stdin", path, before=f"{data.command} |")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(data.content)
+    path.chmod(int(mode, 8))
+
+
+@step("put", weight=3, folder=FOLDERS, deletes=(True, False), pattern=PATTERNS)
+def put(world, folder, deletes, pattern):
+    local, remote = tree_at(world.local), world.visible
+    assume(local.has_folder(folder))
+    sent = included(local.under(folder), folder, pattern)
+    changes = dict.fromkeys(included(remote.data_under(folder), folder, pattern) if deletes else ()) | sent
+    locks = [*filter(remote.has_lock, sent)]
+    intent = Intent(
+        {name: file for name, file in changes.items() if name not in locks},
+        obstacle=f"{locks} are locks" if locks else "",
+        may_fail=have_clash({*local.names(), *remote.names()}, near=folder) or bool(world.model.quotas),
+        optional=[name for name, file in remote.files.items() if name in sent and file.content == sent[name].content],
+        goes_on=True,
+    )
+    options = *["--delete"] * deletes, *excluding(pattern)
+    world.expect(world.fs("put", *options, world.local / folder, world.top + folder), intent)
+
+
+def check_get(world, remote, folder, deletes, pattern, *options, may_fail=False):
+    """Run ``get``, and check that the directory has got these files."""
+    before = tree_at(world.local)
+    result = world.fs(
+        "get", *["--delete"] * deletes, *excluding(pattern), *options, world.top + folder, f"{world.local}/{folder}"
+    )
+    data = remote.data_under(folder)
+    changes = {name: as_local(file) for name, file in included(data, folder, pattern).items()}
+    optional = [name for name in changes if options and data[name].has_lock_mark]  # The past has no expiry.
+    may_fail |= not world.model.may(world.user, "read", folder)
+    if deletes and world.model.may(world.user, "read", folder):
+        extra = included(before.under(folder), folder, pattern).keys() - remote.files.keys()
+        changes |= dict.fromkeys(extra)
+    may_fail |= have_clash({*before.names(), *remote.names()}, near=folder) or len(optional) == len(data)
+    if deletes and not data and not any(each.startswith(folder) for each in remote.markers) and not options:
+        intent = Intent(obstacle="the source has no files")
+    else:
+        intent = Intent(changes, may_fail=may_fail, optional=optional, goes_on=True)
+    after = tree_at(world.local)
+    lost = {name for name in before.files.keys() - after.files.keys() if remote.has_lock(name)}
+    check_outcome(before, after, result.status, attrs.evolve(intent, changes=dict.fromkeys(lost) | intent.changes))
+    require(not lost, f"it has deleted local files because the cluster has locks of their names: {lost}")
+
+
+@step("get", weight=3, folder=FOLDERS, deletes=(True, False), pattern=PATTERNS)
+def get(world, folder, deletes, pattern):
+    check_get(world, world.visible, folder, deletes, pattern)

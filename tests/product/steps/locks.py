@@ -1,0 +1,172 @@
+"""Locks of ``bin/fs lock``, elections, and files that programs keep open or locked in a mount."""
+
+import fcntl
+import os
+import signal
+from contextlib import suppress
+from threading import Thread
+from typing import NamedTuple
+
+from tests.product.clusters import PATIENCE_SECONDS, Cluster, eventually
+from tests.product.model import NAMES, File, Intent, have_clash
+from tests.product.steps import step
+from tests.product.ways import DAY_SECONDS, Blocking
+from tests.product.world import Result, assume
+from tests.support.processes import Process
+
+
+class Holder(NamedTuple):
+    process: Process
+    variable: str
+    """What has the process id in a shell."""
+    cluster: Cluster
+    generation: int
+    user: str
+    name: str
+    version: int
+
+
+@step("lock", weight=1.5, opens=True, name=NAMES, makes_room=(True, True, False))
+def take_lock(world, name, makes_room):
+    path = world.top + name
+    if makes_room and name in world.model.tree.data_under(""):
+        world.expect(world.fs("delete", path), Intent({name: None}))
+    exists = name in world.model.tree.files
+    command = "sh", "-c", "echo held; exec sleep 9999"
+    process, output = world.start_fs("lock", "--wait", 0, "--lease", "1d", path, "--", *command)
+    eventually(lambda: output.read_text() or process.poll() is not None, "lock neither runs its command nor ends")
+    world.last = result = Result(process.poll() or 0, errors=output.with_suffix(".err").read_text())
+    found = world.observe(world.here).tree.files.get(name, File(b""))
+    lock = File(found.content, expires=True, has_lock_mark=True)
+    world.expect(result, Intent(obstacle=f"{name} exists") if exists else Intent({name: lock}))
+    if not result.status:
+        version = _version(world, world.here, name)
+        holder = Holder(process, output.name, world.here, world.here.generation, world.user, name, version)
+        world.notes.setdefault("holders", []).append(holder)
+
+
+def _version(world, cluster, name):
+    admin = world.admin(cluster)
+    return admin.exists(world.top + name) and admin.stat(world.top + name).version
+
+
+def held_locks(world, cluster):
+    """Return the names of the locks that running programs hold in a cluster."""
+    holders = [each for each in world.notes.get("holders", ()) if each.cluster is cluster]
+    return {each.name for each in holders if each.version == _version(world, cluster, each.name)}
+
+
+@step(how=("TERM", "TERM", "HUP", "KILL"))
+def end_lock_holder(world, how):
+    assume(world.notes.get("holders"))
+    process, variable, cluster, generation, user, name, version = world.notes["holders"][0]
+    assume(cluster is not world.unchecked and generation == cluster.generation)
+    del world.notes["holders"][0]
+    releases = how != "KILL" and version == _version(world, cluster, name)
+    world.note(before=f"kill -{how} ${variable}; wait ${variable}")
+    process.send_signal(signal.Signals[f"SIG{how}"])
+    process.wait(PATIENCE_SECONDS)
+    with world.using(cluster):  # Anna may have lost her permission or her token meanwhile.
+        world.expect(Result(0), Intent({name: None} if releases else {}, optional=[name] * (user != "admin")))
+
+
+class OpenFile(NamedTuple):
+    descriptor: int
+    number: int
+    """The descriptor in a shell."""
+    name: str
+    is_locked: bool
+    identity: int
+    generation: int
+
+
+def _open_files(world) -> list[OpenFile]:
+    return world.notes.setdefault(f"open in {world.here.name}", [])
+
+
+def locked_in_mount(world, names):
+    """Return a file that a mount has locked, and that is among these, or is the database of one."""
+    identities = _identities(world)
+    locked = {identities.get(it.identity) for it in _open_files(world) if it.is_locked and _is_current(world, it)}
+    return next((it for name in sorted(names) for it in (name, name.removesuffix("-wal")) if it in locked), None)
+
+
+def _identities(world):
+    admin = world.admin(world.here)
+    return {admin.info(world.top + name).identity: name for name in world.model.tree.files}
+
+
+def _is_current(world, file):
+    return file.generation == world.here.generation
+
+
+@step(weight=2, opens=True, name=NAMES, is_locked=(True, False))
+def open_in_mount(world, name, is_locked):
+    tree = world.model.tree
+    assume(name in tree.files and not have_clash(tree.names(), near=name))
+    assume(not any(each.is_locked for each in _open_files(world)) or not is_locked)
+    world.await_mount()
+    path, number = world.here.directory / "mnt" / world.top / name, 10 + world.number()
+    world.note(path, before=f"exec {number}<", after=f"; flock {number}" * is_locked)
+    descriptor = os.open(path, os.O_RDONLY)
+    world.cleanups.callback(_close, descriptor)
+    identity = world.admin(world.here).info(world.top + name).identity
+    _open_files(world).append(OpenFile(descriptor, number, name, is_locked, identity, world.here.generation))
+    if is_locked:
+        assume(not world.model.lacks_room)
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+    read_open_files(world)
+
+
+def _close(descriptor):
+    with suppress(OSError):  # The file may be stale.
+        os.close(descriptor)
+
+
+@step(weight=2)
+def read_open_files(world):
+    """An open file follows its changes, until it is deleted or its cluster is replaced."""
+    assume(_open_files(world))
+    world.await_mount()
+    identities = _identities(world)
+    for file in _open_files(world):
+        world.note(before=f"reread {file.number}")
+
+        def read(file=file):
+            with suppress(OSError):
+                return os.pread(file.descriptor, 1 << 20, 0)
+
+        if not _is_current(world, file):
+            eventually(lambda: not read(), f"{file.name} can still be read, although its cluster was replaced")
+        elif file.identity in identities:
+            wanted = world.model.tree.files[identities[file.identity]]
+            eventually(lambda wanted=wanted: read() == wanted.content, f"the open {file.name} isn't {wanted}")
+
+
+@step(opens=True, name=NAMES)
+def hold_election(world, name):
+    """A watch names each leader, whatever has happened since the watch began."""
+    cluster, login = world.here, world.here.login()
+    key = "election", cluster.name, login.authority.read_text()
+    name, servers, *watch = world.notes.get(key, (name, login.servers))
+    assume(login.servers[0] in servers and not cluster.left_behind and not world.model.may_refuse_content)
+    path, value = world.top + name, f"candidate {world.number()}"
+    with world.using(cluster):
+        if name in world.model.tree.files:
+            world.expect(world.via("client", "delete", path), Intent({name: None}))
+    with world.admin(cluster).election(path, value, lease_seconds=DAY_SECONDS):
+        thread, leaders = watch or _watch_leader(world, path)
+        world.notes[key] = name, servers, thread, leaders
+        world.note("fs", cluster.name, "admin", "lock", path, "--", "sleep", 2)
+        names_it = lambda: leaders and leaders[-1] and leaders[-1].value == value.encode()  # noqa: E731
+        eventually(lambda: names_it() or not thread.is_alive(), f"the watch of {name} doesn't name the new leader")
+
+
+def _watch_leader(world, path):
+    world.note("via", "client", world.here.name, "admin", "watch_leader", path, after="&")
+    way, leaders = Blocking(world.here.login()), []
+    thread = Thread(target=way.watch_leader, args=(path, leaders.append), daemon=True)
+    thread.start()
+    world.cleanups.callback(thread.join, PATIENCE_SECONDS)
+    world.cleanups.enter_context(way)
+    return thread, leaders

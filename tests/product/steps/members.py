@@ -1,0 +1,196 @@
+"""Changes of the main cluster's members, ``recover``, and the return of the servers that it has left behind."""
+
+import json
+import shutil
+
+from tests.product.clusters import await_servers, eventually
+from tests.product.model import NAMES, File, Intent, require
+from tests.product.steps import step
+from tests.product.steps.servers import PLACES, member, mend, send, start
+from tests.product.world import Computed, assume
+
+_MACHINES_MAX = 7
+
+
+def _begin(world):
+    assume(not world.unchecked)  # A standby has the addresses that it was started with.
+    mend(world)
+    world.is_spoilt = True
+
+
+def _new_machine(world):
+    world.notes["machines"] = number = world.notes.get("machines", 3) + 1
+    assume(number <= _MACHINES_MAX)
+    return world.main.machine(number)
+
+
+def _invite(world, user="admin"):
+    file = world.directory / f"invitation-{world.number()}"
+    require(not world.fs("members", "invite", on=world.main, user=user, into=file).status, "there is no invitation")
+    return file
+
+
+def _join(world, machine, invitation, *options):
+    words = "join", "--token-file", invitation, *machine.place[:-1]
+    port = Computed(machine.port, f"$((PORT + {machine.port - world.ports.first}))")
+    world.note("fileserver", *words, port, *options)
+    return world.run("fileserver", *words, port, *options)
+
+
+def _retire(world, machine):
+    """Wait until a removed server has shut down, and take its address away from the clients."""
+    machine.finish()
+    world.note("rm", "-r", machine.directory)
+    shutil.rmtree(machine.directory)
+    world.main.machines.remove(machine)
+    await_servers(world.main.machines)
+
+
+@step("members invite", is_costly=True, replaced=(None, *PLACES))
+def join(world, replaced):
+    _begin(world)
+    machine, old = _new_machine(world), None if replaced is None else member(world, replaced)
+    options = ("--replace", old.server_id) if old else ()
+    require(not _join(world, machine, _invite(world), *options).status, "a new machine can't join")
+    world.main.machines.append(machine)
+    start(world, machine)
+    _retire(world, old) if old else await_servers(world.main.machines)
+
+
+@step("members remove", is_costly=True, place=PLACES)
+def remove_member(world, place):
+    assume(len(world.main.machines) > 1)
+    _begin(world)
+    world.manage("members", "remove", member(world, place).server_id, on=world.main)
+    _retire(world, member(world, place))
+
+
+@step("members replace", is_costly=True, place=PLACES)
+def call_off_replacement(world, place):
+    """Announce a server that never starts, and remove it as the manual says."""
+    assume(len(world.main.machines) > 2)
+    _begin(world)
+    address = world.address_of(_new_machine(world))
+    world.manage("members", "replace", member(world, place).server_id, address, on=world.main)
+    members = map(json.loads, world.manage("members", "--json", on=world.main).output.splitlines())
+    world.manage("members", "remove", next(it["id"] for it in members if it["client"] == address), on=world.main)
+    await_servers(world.main.machines)
+
+
+@step(is_costly=True, ending=("revoke", "demote", "token"))
+def join_with_ended_invitation(world, ending):
+    _begin(world)
+    main, machine = world.main, _new_machine(world)
+    world.manage("users", "change", "anna", "--admin", "", on=main)
+    invitation = _invite(world, "anna")
+    if ending == "revoke":
+        world.manage("members", "invite", "--revoke", on=main)
+    elif ending == "token":
+        world.manage("users", "token", "anna", on=main, into=main.directory / "anna.token")
+    else:
+        world.manage("users", "change", "anna", "--read", "elsewhere/", on=main)
+    require(_join(world, machine, invitation).status, "a machine has joined with an invitation that has ended")
+    world.manage("users", "change", "anna", "--read", "elsewhere/", on=main)
+    main.model.permissions.pop("anna", None)
+
+
+@step(weight=0.5, is_costly=True, count=(1, 3))
+def move_machines(world, count):
+    """Give machines new addresses while they are stopped. The first one's configuration lists all."""
+    assume(not world.main.left_behind)
+    _begin(world)
+    main = world.main
+    moving = main.machines[:count]
+    assume(moving[0].address.startswith("127.0.0.1:") and len(main.machines) > 2)
+    world.disconnect()
+    main.unmount()
+    world.note("unmount", "main")
+    for machine in moving:
+        send(world, machine, "TERM")
+        file = machine.directory / "cluster.json"
+        world.note("sed", "-i", "s/127.0.0.1/127.0.0.2/g", file)
+        file.write_text(file.read_text().replace("127.0.0.1", "127.0.0.2"))
+        machine.address = machine.address.replace("127.0.0.1", "127.0.0.2")
+    if count > 1:
+        world.note("list_all_servers", moving[0].directory)
+        moving[0].configure(servers=[each.settings()["servers"][0] for each in main.machines])
+    for machine in moving:
+        start(world, machine)
+    eventually(lambda: _serve(moving) or _have_stopped(moving), "no leader is elected")
+    require(not _have_stopped(moving), f"a server doesn't start: {moving[0].complaints()}")
+    mend(world)
+
+
+@step(weight=2, opens=True, is_costly=True, place=PLACES)
+def recover(world, place):
+    """Lose all servers but one, and make a cluster of that."""
+    main = world.main
+    assume(len(main.machines) > 2 and not main.left_behind)
+    _begin(world)
+    survivor = member(world, place)
+    for machine in main.machines:
+        send(world, machine, "TERM" if machine is survivor else "KILL")
+    main.left_behind = [each for each in main.machines if each is not survivor]
+    main.machines = [survivor]
+    for machine in main.left_behind:
+        place = machine.directory.with_name(f"old-{machine.directory.name}")
+        world.note("mv", machine.directory, place)
+        machine.directory = machine.directory.rename(place)
+    world.note("fileserver", "recover", "--yes", survivor.directory)
+    require(not world.run("fileserver", "recover", "--yes", survivor.directory).status, "it has failed")
+    main.generation += 1
+    main.model.known_since = None
+    world.disconnect()
+    mend(world)
+
+
+def _return_old_servers(world):
+    """Start them, and wait until they serve or have ended. Return the addresses of all servers."""
+    old = world.main.left_behind
+    assume(old)
+    mend(world)
+    if not world.notes.get("old servers have returned"):
+        world.notes["old servers have returned"] = True
+        for machine in old:
+            start(world, machine)
+        eventually(lambda: _serve(old) or _have_stopped(old), "the old servers neither serve nor stop")
+    return world.address_of(*world.main.machines, *old)
+
+
+def _serve(machines):
+    return all(each.status().get("leader") for each in machines)
+
+
+def _have_stopped(machines):
+    return any(each.process.poll() is not None for each in machines)
+
+
+@step(weight=2, is_costly=True, wait=(0, 1))
+def ask_for_health_beside_old_servers(world, wait):
+    everybody = _return_old_servers(world)
+    status = world.fs("--servers", everybody, "health", "--wait", wait, on=world.main).status
+    require(status or not _serve(world.main.left_behind), "it overlooks a second cluster")
+    send(world, survivor := world.main.machines[0], "KILL")
+    status = world.fs("--servers", world.address_of(survivor), "health", "--wait", wait, on=world.main).status
+    require(status, "it calls a cluster healthy whose named server is down")
+    mend(world)
+
+
+@step(is_costly=True, name=NAMES)
+def write_to_old_servers(world, name):
+    _return_old_servers(world)
+    data, servers = world.data(9), world.address_of(*world.main.left_behind)
+    with world.using(world.main):
+        result = world.fs("--servers", servers, "--timeout", 5, "write", world.top + name, data=data)
+        world.expect(result, Intent({name: File(data.content)}, may_fail=True))
+
+
+@step(is_costly=True)
+def join_old_server(world):
+    """Success means that the machine is a member."""
+    assume(world.main.left_behind)
+    mend(world)
+    machine = world.main.left_behind[0]
+    if not _join(world, machine, _invite(world)).status:
+        members = world.manage("members", on=world.main).output.decode()
+        require(machine.address in members, "it has succeeded without joining")

@@ -1,0 +1,124 @@
+"""Rules that keep versions, reading the past, reverts and purges."""
+
+from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_clash, require
+from tests.product.steps import step
+from tests.product.steps.files import check_read, json_lines
+from tests.product.steps.folders import PATTERNS, check_get, excluding, included
+from tests.product.steps.locks import locked_in_mount
+from tests.product.world import assume
+
+AGES = (1, 2, 3, 6)
+"""In changes."""
+
+
+@step("keep", weight=0.5, opens=True)
+def keep_everything(world):
+    model = world.model
+    assume(not model.lacks_room)
+    world.manage("keep", world.top)
+    if model.known_since is None and len(world.admin(world.here).rules(world.top)) == 1:
+        model.known_since = world.observe(world.here).version
+
+
+@step("keep", weight=0.5, folder=FOLDERS, options=("--versions 1", "--days 1", "--off", "--leave-out"))
+def change_rule(world, folder, options):
+    world.fs("keep", world.top + folder, *options.split(), user="admin")
+    world.model.known_since = None
+
+
+@step(name=NAMES, age=AGES)
+def read_earlier_file(world, name, age):
+    then = world.model.instant(age)
+    result = world.fs("read", "--at", world.version_of(then), world.top + name)
+    if world.model.knows(then) or not result.status:
+        check_read(result, world.model.seen_by(world.user, then.tree).files.get(name))
+
+
+@step(folder=FOLDERS, age=AGES, deletes=(True, False), pattern=PATTERNS)
+def get_earlier_folder(world, folder, age, deletes, pattern):
+    then = world.model.instant(age)
+    tree = world.model.seen_by(world.user, then.tree)
+    check_get(
+        world, tree, folder, deletes, pattern, "--at", world.version_of(then), may_fail=not world.model.knows(then)
+    )
+
+
+@step("revert", name=NAMES, age=AGES)
+def revert_file(world, name, age):
+    model = world.model
+    then = model.instant(age)
+    assume(name in then.tree.files)
+    old, now = then.tree.files[name], model.tree.files.get(name, File(b""))
+    may_fail = not model.knows(then) or have_clash(model.tree.names() | {name}, near=name)
+    intent = Intent({name: old._replace(expires=now.expires)}, may_fail=may_fail, may_exceed_quota=True)
+    world.expect(world.fs("revert", "--at", world.version_of(then), world.top + name), intent)
+
+
+@step("revert", weight=3, folder=FOLDERS, age=AGES, pattern=PATTERNS)
+def revert_folder(world, folder, age, pattern):
+    model = world.model
+    then, now = model.instant(age), world.visible
+    old = model.seen_by(world.user, then.tree)
+    changes = dict.fromkeys(now.data_under(folder))
+    for name, file in old.under(folder).items():
+        if not file.has_lock_mark and not now.has_lock(name):
+            changes[name] = file._replace(expires=name in now.files and now.files[name].expires)
+    changes = included(changes, folder, pattern)
+    locked = locked_in_mount(world, [name for name, file in changes.items() if file != now.files.get(name)])
+    may_fail = not model.knows(then) or not old.has_folder(folder) or have_clash(old.names() | now.names(), near=folder)
+    may_fail |= bool(locked_in_mount(world, changes))  # Equal content may still be another version.
+    result = world.fs("revert", "-r", *excluding(pattern), "--at", world.version_of(then), world.top + folder)
+    if locked:
+        require(result.status, f"it has succeeded, although a mount has locked {locked}")
+    world.expect(result, Intent({} if locked else changes, may_fail=may_fail, may_exceed_quota=True))
+
+
+@step("versions", name=NAMES)
+def read_versions(world, name):
+    """A rule keeps every version."""
+    model, path = world.model, world.top + name
+    assume(model.may(world.user, "read", name))
+    sizes = {each["size"] for each in json_lines(world.fs("versions", "--json", path)) if not each.get("deleted")}
+    kept = {len(it.tree.files[name].content) for it in model.instants if name in it.tree.files and model.knows(it)}
+    require(kept <= sizes, f"it lacks versions with {kept - sizes} bytes")
+
+
+@step("log", weight=0.3, folder=FOLDERS)
+def read_log(world, folder):
+    changes = json_lines(world.fs("log", "--json", "--name", world.top + folder))
+    names = {each["name"].removeprefix(world.top).replace("%20", " ") for each in changes}
+    require(all(world.model.may(world.user, "read", name) for name in names), "it names files that the user can't read")
+
+
+@step("purge", target=NAMES + SUBFOLDERS * 3)
+def purge(world, target):
+    model, is_folder = world.model, target.endswith("/")
+    earlier = [
+        (name, file, instant)
+        for instant in model.instants
+        for name, file in instant.tree.under(target).items()
+        if (is_folder or name == target) and file.content != model.tree.files.get(name, File(b"")).content
+    ]
+    names = {name for name in model.tree.under(target) if is_folder or name == target}
+    assume(earlier or names)
+    left = {name for name in _former_names(world, names) if not (is_folder and name.startswith(target))}
+    result = world.fs("purge", *["-r"] * is_folder, world.top + target)
+    model.known_since = None
+    if not result.status:
+        require(model.may(world.user, "admin", target), f"{world.user} isn't an admin of {target}")
+        is_seen = any(model.may(world.user, "read", name) for name in left)
+        require("warning" in result.errors or not is_seen, f"it doesn't warn of the versions under {left}")
+        for name, file, instant in earlier[-2:]:
+            read = world.fs("read", "--at", world.version_of(instant), world.top + name)
+            require(read.status or read.output != file.content, f"a purged version of {name} can still be read")
+
+
+def _former_names(world, names):
+    """Return the names from which these files were moved, while a rule kept everything, and unchanged since."""
+    model, former = world.model, set()
+    for before, after in zip(model.instants, model.instants[1:], strict=False):
+        for name in model.tree.files.keys() & names if model.knows(before) else ():
+            file, later = model.tree.files[name], [it for it in model.instants if it.version >= after.version]
+            if file.content and name not in before.tree.files and all(it.tree.files.get(name) == file for it in later):
+                former |= {old for old, its in before.tree.files.items() if its == file and old not in after.tree.files}
+    return former

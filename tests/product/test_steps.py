@@ -1,0 +1,51 @@
+"""The steps cover all commands, the planted bugs fit the code, and a failure can be repeated in a shell."""
+
+import click
+import pytest
+
+from fileserver.cli import fs
+from tests.product.planted_bugs import BUGS
+from tests.product.replay import replay
+from tests.product.search import Search
+from tests.product.steps import COMMANDS_WITHOUT_STEP, STEPS, call
+from tests.product.world import World
+from tests.support.clusters import ROOT
+
+
+def commands_in(group, prefix=""):
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        yield prefix + name
+        if isinstance(command := group.get_command(context, name), click.Group):
+            yield from commands_in(command, f"{prefix}{name} ")
+
+
+def test_each_command_has_a_step_or_a_reason():
+    covered = {command for step in STEPS.values() for command in step.runs}
+    assert sorted({*commands_in(fs.main)} - covered) == sorted(COMMANDS_WITHOUT_STEP), "see CONTRIBUTING.md"
+    assert covered <= {*commands_in(fs.main)}
+
+
+@pytest.mark.parametrize("name", BUGS)
+def test_a_bug_can_still_be_planted(name):
+    bug = BUGS[name]
+    assert (ROOT / "fileserver" / bug.file).read_text().count(bug.right) == 1, "adapt planted_bugs.py to the new code"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(280)
+def test_the_lines_of_an_example_have_the_same_effect_in_a_shell(tmp_path_factory):
+    example = [
+        call("keep_everything"),
+        call("write", way="s3", name="a/c d"),
+        call("write", way="fs", name="a/b", size=5000),
+        call("revert_folder"),
+        call("copy_once"),
+    ]
+    with World(tmp_path_factory.mktemp("first")) as world:
+        assert Search(world).run(example) is None
+        lines, wanted = world.script(), [world.main.model.tree.files, world.other.model.tree.files]
+    assert [[*files] for files in wanted] == [["a/c d"]] * 2
+    with World(tmp_path_factory.mktemp("second")) as world:
+        replay(world, lines)
+        assert [world.observe(each).tree.files for each in (world.main, world.other)] == wanted

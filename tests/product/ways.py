@@ -1,0 +1,280 @@
+"""The ways in besides ``bin/fs``: both Python clients, HTTP, S3, memcached and the mount.
+
+They have methods of the same names, as far as they have the feature. Each takes paths, and returns bytes or None.
+"""
+
+import json
+import os
+import ssl
+from collections.abc import Iterable
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPSConnection
+from pathlib import Path
+from urllib.parse import quote
+
+import trio
+from botocore.exceptions import ClientError as S3Error
+from pymemcache import Client as MemcachedClient
+from pymemcache import MemcacheError
+
+from fileserver.client import AsyncClient, BadRequestError, ClientError, name_of
+from tests.product.clusters import PATIENCE_SECONDS, Login, eventually
+from tests.support.s3_clients import s3_client
+
+DAY_SECONDS = 86_400
+
+
+class Refused(Exception):
+    """A server has answered with an error."""
+
+
+REFUSALS = (Refused, ClientError, S3Error, MemcacheError, OSError)
+
+
+def listing(sizes: Iterable[tuple[str, int]]) -> bytes:
+    """Return paths and sizes in one form, without folders."""
+    return "".join(f"{path} {size}\n" for path, size in sizes if not path.endswith("/")).encode()
+
+
+class Way(ExitStack):
+    def __init__(self, login: Login) -> None:
+        super().__init__()
+        self.login = login
+
+
+class Blocking(Way):
+    def __init__(self, login):
+        super().__init__(login)
+        self.client = self.enter_context(login.client())
+
+    def call(self, method, *arguments):
+        return getattr(self.client, method)(*arguments)
+
+    def read(self, path):
+        return self.call("read", path).content
+
+    def list(self, folder):
+        return listing((each.path, each.size_bytes) for each in self.call("list", folder))
+
+    def write(self, path, content):
+        self.call("write", path, content)
+
+    def append(self, path, content):
+        self.call("append", path, content)
+
+    def patch(self, path, offset, content):
+        self.call("patch", path, int(offset), content)
+
+    def truncate(self, path, size):
+        self.call("truncate", path, int(size))
+
+    def delete(self, path):
+        self.call("delete", path)
+
+    def touch(self, path, seconds):
+        self.call("touch", path, int(seconds))
+
+    def rename(self, path, target):
+        self.call("rename", path, target)
+
+    def copy(self, path, target):
+        self.call("copy", path, target)
+
+    def make_private(self, path):
+        self.call("set_attributes", path, {"mode": "0100600"})
+
+    def watch_leader(self, path, tell=print):
+        """Report each leader, until this way is closed, or the name has an ordinary file."""
+        with suppress(BadRequestError):
+            for leader in self.client.watch_leader(path):
+                tell(leader)
+
+
+class Transactional(Blocking):
+    """Makes each change in a transaction."""
+
+    def call(self, method, *arguments):
+        if method in {"read", "list"}:
+            return super().call(method, *arguments)
+        with self.client.transaction() as transaction:
+            return getattr(transaction, method)(*arguments)
+
+
+class Asynchronous(Blocking):
+    def call(self, method, *arguments):
+        async def call():
+            async with self.login.client(AsyncClient) as client:
+                return await getattr(client, method)(*arguments)
+
+        return trio.run(call)
+
+
+class Http(Way):
+    def __init__(self, login):
+        super().__init__(login)
+        self._tls = ssl.create_default_context(cafile=login.authority)
+
+    def _ask(self, method, target, content=None, **headers):
+        if self.login.token:
+            headers["Authorization"] = f"Bearer {self.login.user}.{self.login.token}"
+        connection = HTTPSConnection(*self.login.address(100), context=self._tls, timeout=2 * PATIENCE_SECONDS)
+        with closing(connection):
+            connection.request(method, target, content, headers)
+            response = connection.getresponse()
+            body = response.read()
+        if response.status >= 300:
+            raise Refused(f"{response.status} {body.decode()}")
+        return body
+
+    def await_gateway(self):
+        """Wait until more than the probes work. A server starts its gateway in the background."""
+
+        def answers():
+            try:
+                return self._ask("GET", "/files?limit=1")
+            except (Refused, OSError):
+                return False
+
+        eventually(answers, "HTTP doesn't work")
+
+    def read(self, path):
+        return self._ask("GET", f"/files/{quote(path)}")
+
+    def list(self, folder):
+        files, after = [], ""
+        while after is not None:
+            page = json.loads(self._ask("GET", f"/files?prefix={quote(folder)}&limit=2{after}"))
+            files += page["files"]
+            after = page["next"] and f"&after={quote(files[-1]['path'])}"
+        return listing((each["path"], each["size"]) for each in files)
+
+    def write(self, path, content):
+        self._ask("PUT", f"/files/{quote(path)}", content)
+
+    def append(self, path, content):
+        self._ask("POST", f"/files/{quote(path)}?append", content)
+
+    def delete(self, path):
+        self._ask("DELETE", f"/files/{quote(path)}")
+
+    def rename(self, path, target):
+        self._ask("MOVE", f"/files/{quote(path)}", Destination=f"/files/{quote(target)}")
+
+    def copy(self, path, target):
+        self._ask("COPY", f"/files/{quote(path)}", Destination=f"/files/{quote(target)}")
+
+
+class S3(Way):
+    def __init__(self, login):
+        super().__init__(login)
+        port = login.address(300)[1]
+        self._s3 = self.enter_context(s3_client(port, login.user, login.key or "no key", login.authority))
+
+    @staticmethod
+    def _object(path):
+        return dict(zip(("Bucket", "Key"), path.split("/", 1), strict=True))
+
+    def read(self, path):
+        return self._s3.get_object(**self._object(path))["Body"].read()
+
+    def list(self, folder):
+        bucket, prefix = folder.split("/", 1)
+        pages = self._s3.get_paginator("list_objects_v2").paginate(Bucket=bucket, Prefix=prefix, MaxKeys=2)
+        return listing((f"{bucket}/{each['Key']}", each["Size"]) for page in pages for each in page.get("Contents", ()))
+
+    def write(self, path, content):
+        self._s3.put_object(**self._object(path), Body=content)
+
+    def delete(self, path):
+        self._s3.delete_object(**self._object(path))
+
+    def copy(self, path, target):
+        self._s3.copy_object(**self._object(target), CopySource=self._object(path))
+
+
+class Memcached(Way):
+    def __init__(self, login):
+        super().__init__(login)
+        self._tls = ssl.create_default_context(cafile=login.authority)
+
+    def _ask(self, method, path, *arguments, **options):
+        client = MemcachedClient(self.login.address(200), tls_context=self._tls, default_noreply=False)
+        with closing(client):
+            if self.login.token:
+                client.set("sign-in", f"{self.login.user} {self.login.token}")
+            answer = getattr(client, method)(name_of(path.encode()), *arguments, **options)
+        if answer is None or answer is False:
+            raise Refused("not found")
+        return answer
+
+    def read(self, path):
+        return self._ask("get", path)
+
+    def write(self, path, content):
+        self._ask("set", path, content, flags=7)
+
+    def append(self, path, content):
+        self._ask("append", path, content)
+
+    def delete(self, path):
+        self._ask("delete", path)
+
+    def touch(self, path, seconds):
+        self._ask("touch", path, int(seconds))
+
+
+class Mount(Way):
+    """Uses the admin's mount of all files."""
+
+    def _local(self, path, *, is_new=False) -> Path:
+        local = self.login.directory / "mnt" / path
+        if is_new:
+            local.parent.mkdir(parents=True, exist_ok=True)
+        return local
+
+    def read(self, path):
+        return self._local(path).read_bytes()
+
+    def list(self, folder):
+        top = self._local("")
+        paths = [Path(parent, name) for parent, _, names in os.walk(top / folder) for name in names]
+        return listing(sorted((str(path.relative_to(top)), path.stat().st_size) for path in paths))
+
+    def write(self, path, content):
+        self._local(path, is_new=True).write_bytes(content)
+
+    def append(self, path, content):
+        with self._local(path, is_new=True).open("ab") as file:
+            file.write(content)
+
+    def patch(self, path, offset, content):
+        with self._local(path).open("r+b") as file:
+            file.seek(int(offset))
+            file.write(content)
+
+    def truncate(self, path, size):
+        os.truncate(self._local(path), int(size))
+
+    def delete(self, path):
+        self._local(path).unlink()
+
+    def rename(self, path, target):
+        self._local(path).rename(self._local(target, is_new=True))
+
+    def make_private(self, path):
+        self._local(path).chmod(0o600)
+
+
+WAYS = {
+    "client": Blocking,
+    "transaction": Transactional,
+    "async": Asynchronous,
+    "http": Http,
+    "s3": S3,
+    "memcached": Memcached,
+    "mount": Mount,
+}
+
+
+def ways_to(method: str) -> tuple[str, ...]:
+    return tuple(name for name, way in WAYS.items() if hasattr(way, method))

@@ -1,0 +1,353 @@
+"""Two clusters and a user's machine, which steps act on. Each action is also noted as a line for a shell.
+
+The clusters outlive an example, since starting them takes seconds. Each example has a new folder in both.
+"""
+
+import os
+import re
+import shlex
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+from fileserver.client import Client, ClientError
+from tests.product import clusters
+from tests.product.clusters import Cluster, Login, eventually
+from tests.product.limits import PROGRAM, small_limits
+from tests.product.model import NAMES, Broken, File, Instant, Intent, Model, Tree, check_outcome, require
+from tests.product.ways import REFUSALS, WAYS, Way, listing
+from tests.support import ports
+from tests.support.mounts import Mounted, why_no_mounts
+from tests.support.processes import Process
+from tests.support.programs import invoke
+
+_ADMIN_TOKEN = "k7Qx2mVd9Lp4Zr8Tb1Nw6Hc3"
+
+
+class Skipped(Exception):
+    """A step makes no sense in this state."""
+
+
+def assume(condition: object) -> None:
+    if not condition:
+        raise Skipped
+
+
+class Result(NamedTuple):
+    status: int
+    output: bytes = b""
+    errors: str = ""
+
+
+class Computed(str):
+    """An argument whose value differs in a replay, with the shell's expression for it."""
+
+    __slots__ = ("expression",)
+
+    def __new__(cls, value: object, expression: str):
+        word = super().__new__(cls, value)
+        word.expression = expression
+        return word
+
+
+class Data(NamedTuple):
+    """Content that no other step writes, and the command that prints it."""
+
+    content: bytes
+    command: str
+
+
+class World(ExitStack):
+    def __init__(self, directory: Path) -> None:
+        super().__init__()
+        self.directory, self.local = directory, directory / "local"
+        self.ports = ports.reserve()
+        self.callback(self.ports.release)
+        self.main = Cluster(directory / "main", self.ports.first)
+        self.other = Cluster(directory / "other", self.ports.first + 8)
+        self.commands_run: set[str] = set()
+        self.is_spoilt = True
+        """Whether the next example needs new clusters."""
+        self.cleanups = ExitStack()
+        """What to end with the example."""
+        self._ways: dict[tuple[str, Login], Way] = {}
+        self._examples = 0
+        (directory / "admin.token").write_text(_ADMIN_TOKEN)
+        variables = {name: value for name, value in os.environ.items() if not name.startswith("QUINTET_")}
+        variables |= {name: str(directory / "home") for name in ("XDG_CONFIG_HOME", "XDG_STATE_HOME", "QUINTET_DIR")}
+        variables |= {"QUINTET_TO_USER": "admin", "QUINTET_TO_TOKEN": _ADMIN_TOKEN}
+        self.enter_context(patch.dict(os.environ, variables, clear=True))
+        self.callback(self._erase)
+
+    # Examples
+
+    def begin(self) -> None:
+        """Prepare an example. `replay` begins in the same state."""
+        self._examples += 1
+        self.top = f"ex{self._examples}/"
+        """The example's folder, which is also a bucket."""
+        self.here, self.there = self.main, self.other
+        """The cluster that users work with, and the other one."""
+        self.user = "admin"
+        self.notes: dict[str, Any] = {}
+        """What steps remember for later ones, by subject."""
+        self.unchecked: Cluster | None = None
+        """The target of a running standby, which changes at any time."""
+        self.lines: list[str] = []
+        self.last = Result(0)
+        self._numbers = 0
+        if self.is_spoilt:
+            self._erase()
+            clusters.found({self.main: 3, self.other: 1}, self.directory / "admin.token")
+        for cluster in (self.main, self.other):
+            cluster.model = Model()
+            if self.is_spoilt:
+                self.make_users(cluster)
+            self.admin(cluster).write(self.top, b"")
+            self._remember(cluster, self.observe(cluster))
+        self.is_spoilt = False
+        shutil.rmtree(self.local, ignore_errors=True)
+        self.local.mkdir()
+
+    def end(self) -> None:
+        """Remove what an example has left, so that the next one doesn't depend on it."""
+        self.cleanups.close()
+        for cluster in (self.main, self.other):
+            cluster.check_logs()
+            if self.is_spoilt:
+                continue
+            admin = self.admin(cluster)
+            admin.delete_all(self.top)
+            for rule in admin.rules(self.top):
+                if rule.state != "ended":
+                    admin.stop_keeping(rule.prefix)
+                admin.purge_all(rule.prefix)
+            for prefix in cluster.model.quotas:
+                admin.users.set_quota(self.top + prefix)
+            if "anyone" in cluster.model.permissions:
+                admin.users.remove("anyone")
+
+    def make_users(self, cluster: Cluster) -> None:
+        """Give a new cluster the user anna, without permissions, and keys for S3."""
+        users = self.admin(cluster).users
+        (cluster.directory / "anna.token").write_text(users.add("anna"))
+        for user in ("admin", "anna"):
+            (cluster.directory / f"{user}.key").write_text(users.new_key(user))
+
+    def _erase(self) -> None:
+        with ExitStack() as stack:
+            for cluster in (self.main, self.other):
+                stack.callback(cluster.erase)
+                stack.callback(cluster.unmount)
+            stack.callback(self.disconnect)
+            self.cleanups.close()
+
+    def disconnect(self) -> None:
+        while self._ways:
+            self._ways.popitem()[1].close()
+
+    # Lines for a shell
+
+    def note(self, *words: object, before: str = "", after: str = "") -> None:
+        """Note a command. ``before`` and ``after`` are the shell's own syntax."""
+        quoted = [getattr(word, "expression", None) or shlex.quote(str(word)) for word in words]
+        self.lines.append(" ".join(filter(None, (before, *quoted, after))).replace(f"{self.directory}/", ""))
+
+    def script(self) -> str:
+        """Return the example's lines, without variables that nothing uses."""
+        text = "\n".join(self.lines).replace(self.top, "ex1/")
+        used = {*re.findall(r"\$(\w+)", text)}
+        return "".join(
+            f"{it}\n" for it in text.splitlines() if not (set_ := re.match(r"(V\w+)=", it)) or set_[1] in used
+        )
+
+    def number(self) -> int:
+        """Return a number that the example hasn't used."""
+        self._numbers += 1
+        return self._numbers
+
+    def data(self, size_bytes: int) -> Data:
+        word = f"x{self.number()}"
+        return Data((f"{word}\n".encode() * size_bytes)[:size_bytes], f"yes {word} | head -c {size_bytes}")
+
+    def version_of(self, instant: Instant) -> Computed:
+        return Computed(instant.version, f"$V{self.here.name}{self.here.model.instants.index(instant)}")
+
+    def address_of(self, *machines: clusters.Machine) -> Computed:
+        shown = (f"{it.address.split(':')[0]}:$((PORT + {it.port - self.ports.first}))" for it in machines)
+        return Computed(",".join(it.address for it in machines), ",".join(shown))
+
+    # Actions
+
+    @property
+    def model(self) -> Model:
+        return self.here.model
+
+    @property
+    def visible(self) -> Tree:
+        return self.model.seen_by(self.user)
+
+    def run(self, program: str, *words: object, content: bytes = b"") -> Result:
+        """Run a program in this process, which takes a fifth of the time of a fork."""
+        with small_limits({program, *map(str, words)}):
+            done = invoke(program, *words, content=content)
+        self.last = Result(done.returncode, done.stdout, done.stderr.decode())
+        return self.last
+
+    def fs(
+        self,
+        *words: object,
+        on: Cluster | None = None,
+        user: str = "",
+        data: Data | None = None,
+        into: Path | None = None,
+    ) -> Result:
+        """Run ``bin/fs``, by default as the present user of the present cluster."""
+        options = self._note_fs(words, on, user, f"{data.command} |" if data else "", f"> {into}" if into else "")
+        result = self.run("fs", *options, *words, content=data.content if data else b"")
+        if into:
+            into.write_bytes(result.output)
+        return result
+
+    def manage(self, *words: object, **options: Any) -> Result:
+        """Run ``bin/fs`` as the admin, and check that it succeeds."""
+        result = self.fs(*words, user="admin", **options)
+        require(result.status == 0, "the admin's command has failed")
+        return result
+
+    def start_fs(self, *words: object) -> tuple[Process, Path]:
+        """Start ``bin/fs`` in the background. Return its process and its output, which is named like its ``$!``."""
+        output = self.directory / f"P{self.number()}"
+        options = self._note_fs(words, None, "", "spawn", f"& {output.name}=$!; sleep 3")
+        process = self.cleanups.enter_context(clusters.spawn("fs", *options, *words, output=output))
+        self.cleanups.callback(process.kill)
+        return process, output
+
+    def _note_fs(self, words: tuple, cluster: Cluster | None, user: str, before: str, after: str) -> list[str]:
+        cluster, user = cluster or self.here, user or self.user
+        self.note("fs", cluster.name, user, *words, before=before, after=after)
+        self.commands_run |= {" ".join(map(str, words[:length])) for length in (1, 2)}
+        return cluster.login(user).options()
+
+    def via(self, way: str, method: str, *words: object, data: Data | None = None, user: str = "") -> Result:
+        """Do something to a file through one of `WAYS`, or through the command of ``bin/fs`` with that name."""
+        if way == "fs":
+            return self.fs(method, *words, *["--empty"] * (data is not None and not data.content), data=data, user=user)
+        if way == "mount":
+            self.await_mount()
+        if way in {"http", "s3"}:
+            self.way("http", self.here.login()).await_gateway()
+        user = user or self.user
+        self.note("via", way, self.here.name, user, method, *words, before=f"{data.command} |" if data else "")
+        action = getattr(self.way(way, self.here.login(user)), method)
+        try:
+            self.last = Result(0, action(*words, *([data.content] if data else [])) or b"")
+        except REFUSALS as error:
+            self.last = Result(2, errors=repr(error))
+        return self.last
+
+    def way(self, name: str, login: Login) -> Way:
+        if (name, login) not in self._ways:
+            self._ways[name, login] = WAYS[name](login)
+        return self._ways[name, login]
+
+    def admin(self, cluster: Cluster) -> Client:
+        return self.way("client", cluster.login()).client
+
+    def await_mount(self) -> None:
+        """Mount the present cluster if needed. Wait until the mount shows its files, which may take milliseconds."""
+        assume(self.user == "admin" and not why_no_mounts())
+        cluster, login = self.here, self.here.login()
+        if cluster.mount is None:
+            place, options = cluster.directory / "mnt", login.options()[2:]
+            cluster.mount = Mounted(
+                login.servers, place, options=options, program=(*PROGRAM, "fs"), env=clusters.environment()
+            )
+            cluster.mount.ready()
+            self.commands_run.add("mount")
+        if f"mounted {cluster.name}" not in self.lines:
+            self.note("mounted", cluster.name)
+        tree = self.model.tree
+        wanted = self.listing({name: file for name, file in tree.files.items() if not tree.has_folder(f"{name}/")})
+
+        def shows_them() -> bool:
+            try:
+                shown = self.way("mount", login).list(self.top)
+            except OSError as error:
+                raise Broken(repr(error)) from None
+            require(shown == wanted, f"it has {shown}, and the cluster {wanted}")
+            for name in (*NAMES, "a/d", "z", ""):  # A listing doesn't use the kernel's cache of names.
+                path, is_folder = cluster.directory / "mnt" / self.top / name, tree.has_folder(f"{name}/".lstrip("/"))
+                kinds = os.path.isdir(path), os.path.isfile(path)
+                require(kinds == (is_folder, name in tree.files and not is_folder), f"'{name}' is out of date")
+            return True
+
+        cluster.check_processes()
+        eventually(shows_them, "the mount shows other files")
+
+    def listing(self, files: dict[str, File]) -> bytes:
+        return listing((self.top + name, len(file.content)) for name, file in sorted(files.items()))
+
+    @contextmanager
+    def using(self, cluster: Cluster, user: str = "admin") -> Iterator[None]:
+        """Act on a cluster, as a user, for the length of a ``with`` block."""
+        before = self.here, self.there, self.user
+        self.here, self.there, self.user = cluster, self.other if cluster is self.main else self.main, user
+        yield
+        self.here, self.there, self.user = before
+
+    # Checks
+
+    def observe(self, cluster: Cluster) -> Instant:
+        """Return what a cluster really has."""
+
+        def dump() -> Instant:
+            files, markers = {}, set()
+            try:
+                with self.admin(cluster).dump(self.top) as entries:
+                    for entry in entries:
+                        name, attributes = entry.path.removeprefix(self.top), entry.attributes
+                        if entry.path.endswith("/"):
+                            markers.add(name)
+                            continue
+                        is_private = attributes.get("mode", "").endswith("600")
+                        expires, has_mark = entry.expires_in_seconds > 0, "quintet-lock" in attributes
+                        files[name] = File(entries.read(), expires, has_mark, is_private)
+                    return Instant(entries.version, Tree(files, markers))
+            except ClientError as error:  # A dump ends with its server's contact to the leader.
+                raise Broken(repr(error)) from None
+
+        return eventually(dump, f"{cluster.name} can't be read")
+
+    def expect(self, result: Result, intent: Intent) -> None:
+        """Check what a command has done to the present cluster, and bring the model up to date."""
+        now = self.observe(self.here)
+        self.model.check_change(self.user, now.tree, result.status, intent)
+        self._remember(self.here, now)
+
+    def adopt(self, cluster: Cluster) -> Tree:
+        """Take a cluster's files as they are. The caller checks them."""
+        self._remember(cluster, self.observe(cluster))
+        return cluster.model.tree
+
+    def check_rest(self) -> None:
+        """Check that nothing has happened which no step has expected."""
+        for cluster in (self.main, self.other):
+            cluster.check_processes()
+            if cluster is not self.unchecked:
+                now = self.observe(cluster)
+                try:
+                    check_outcome(cluster.model.tree, now.tree, 0, Intent())
+                except Broken as error:
+                    raise Broken(f"{cluster.name} has changed unasked: {error}") from None
+                self._remember(cluster, now)
+
+    def _remember(self, cluster: Cluster, now: Instant) -> None:
+        model = cluster.model
+        if not model.instants or now.tree != model.tree:
+            self.note(before=f"V{cluster.name}{len(model.instants)}=$(version {cluster.name})")
+            model.instants.append(now)
+        model.tree = now.tree
