@@ -24,9 +24,9 @@ compile_pattern = re.compile
 def count_class(event, arguments):
     counts["classes"] += event == "compile" and str(arguments[1]).startswith("<attrs generated methods fileserver")
 
-def count_pattern(*arguments):
+def count_pattern(*arguments, **options):
     counts["patterns"] += sys._getframe(1).f_globals["__name__"].startswith("fileserver")
-    return compile_pattern(*arguments)
+    return compile_pattern(*arguments, **options)
 
 sys.addaudithook(count_class)
 re.compile = count_pattern
