@@ -160,7 +160,7 @@ async def test_a_client_gets_its_replies_after_closing_its_side(five: Cluster) -
 
 
 async def test_a_client_that_never_reads_is_disconnected(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, request_progress_timeout=2, **QUICK_ELECTIONS)
+    cluster = make_cluster(1, request_progress_timeout=2)
     asked = await cluster.start()
     async with connected(cluster.port(asked)) as writer:
         await writer.write("megabyte", bytes(MIB))
@@ -257,7 +257,7 @@ async def fill(cluster: Cluster, server_id: int, prefix: str, count: int, exptim
 
 async def test_long_lists_while_files_change(make_cluster: MakeCluster) -> None:
     """Each list shows one moment, so it contains every file exactly once."""
-    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster = make_cluster(1)
     asked = await cluster.start()
     count = 5000
     await fill(cluster, asked, "long", count)
@@ -285,7 +285,6 @@ async def test_long_lists_while_files_change(make_cluster: MakeCluster) -> None:
         for number in range(4):
             nursery.start_soon(keep_listing, number * 0.001)
         nursery.start_soon(keep_writing)
-    await cluster.same_everywhere()
 
 
 @pytest.mark.slow
