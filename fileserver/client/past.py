@@ -74,7 +74,7 @@ async def _own_skew(session: Caller) -> timedelta:
     from fileserver.model.skew import TOLERANCE_US  # noqa: PLC0415 - few programs need it
 
     before = datetime.now(UTC)
-    text = expect(Status, await session.call(GetStatus())).values["date"]
+    text = expect(Status, await session.call(GetStatus())).values.get("date", before)
     after, tolerance = datetime.now(UTC), timedelta(microseconds=TOLERANCE_US)
     date = datetime.fromisoformat(str(text))
     return timedelta() if before - tolerance <= date <= after + tolerance else after - date
