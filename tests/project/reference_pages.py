@@ -17,6 +17,7 @@ import click
 from fileserver.cli import fileserver, fs, start_cluster
 from fileserver.model.commands import DECLARATIONS
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
+from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.protocol.grammar import RULES, Rule
 
 REFERENCE: Final = Path(__file__).resolve().parents[2] / "docs" / "reference"
@@ -131,7 +132,7 @@ def _request(rule: Rule) -> Iterator[str]:
         notes.append("[`once`](protocol.md#sending-a-change-again) may precede it.")
     if rule.flags:
         notes.append("`flags <flags>` may precede it.")
-    if rule.kind in DECLARATIONS and (since := DECLARATIONS[rule.kind].since) > 1:
+    if rule.kind in DECLARATIONS and (since := DECLARATIONS[rule.kind].since) > PREVIOUS_VERSION:
         notes.append(f"It needs [cluster version](upgrading.md#the-cluster-version) {since}.")
     notes.append(f"The reply and further rules are in {', '.join(sections_about(word))}.")
     yield "\n".join(_filled(note, "  ") for note in notes)
