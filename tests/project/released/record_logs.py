@@ -1,8 +1,9 @@
 """Record what the store of a checkout does with random logs, for test_logs.py. CONTRIBUTING.md says when.
 
-The argument is the file to write. For each log it has the batches with their times, results and state hashes, and a
-snapshot of the final state. The commands follow from their declarations. They name the same few files, and mostly
-refer to versions that exist, so that they overwrite each other's files, and both succeed and get refused.
+The argument is the file to write. For each log it has the batches with their cluster versions, times, results and
+state hashes, and a snapshot of the final state. The commands follow from their declarations. They name the same few
+files, and mostly refer to versions that exist, so that they overwrite each other's files, and both succeed and get
+refused. A value that the store treats specially doesn't follow from any declaration, so add it to the tables below.
 """
 
 # ruff: noqa: PLC0415 - the releases have different modules
@@ -20,7 +21,9 @@ import attrs
 import cbor2
 
 LOGS, BATCHES = 12, 100
+"""For the logs with all commands."""
 SECOND_US = 1_000_000
+BY_PREFIX_FILES_MAX = 5000
 DATE_US = 1_800_000_000 * SECOND_US
 NAMES = b"a", b"b", b"d/", b"d/a", b"d/b", b"frozen/a"
 PREFIXES = b"", b"a", b"d/", b"e/", b"frozen/"
@@ -33,7 +36,13 @@ SPECIAL_CONTENTS = {
     "set key": (b"k" * 16, b""),
     "add key": (b"k" * 16, b"l" * 16),
     "replace secret": (b"m" * 16, b"salt " + b"0" * 64),
-    "lifecycle": (b'{"id":"x","date_us":1}', b"", b"nonsense"),
+    "lifecycle": (
+        b'{"id":"x","date_us":1}',
+        b'{"id":"x","days":1,"abort_days":1}',
+        b'{"id":"x","days":2,"noncurrent_days":1,"expires_markers":true}',
+        b"",
+        b"nonsense",
+    ),
     "set-bucket": (b'{"documents":{"cors":"x"},"public":[["get","d/a"]]}', b"", b"nonsense"),
     "tag": (b"k=v", b"k=w", b""),
     "lock": (b"s0-5,x7-8", b"x0-9", b"c4-5", b""),
@@ -41,9 +50,19 @@ SPECIAL_CONTENTS = {
     "upload": (b"piece", PIECE),
 }
 """By the command's title."""
+OWNED = ("gid", "8"), ("mode", "0100600"), ("uid", "7")
+LOCKED = (("quintet-lock", "1"),)
 FIELDS = {
     "exptime": (0, 0, 0, 2, 900),
-    "attributes": ((), (), (("k", "v"),), (("mode", "0100600"), ("uid", "7"))),
+    "attributes": (
+        *[()] * 2,
+        (("k", "v"),),
+        (("k", "v" * 8000),),
+        OWNED,
+        (("checksum-md5", "x"), ("mtime", "5")),
+        (("mtime", "6"),),
+        LOCKED,
+    ),
     "size_max": (1 << 20, 1 << 20, 1 << 20, 8),
     "upload": (b"id",),
     "lease": (b"one", b"one", b"two"),
@@ -71,28 +90,57 @@ VERSION_FIELDS = "version", "if_version", "identity", "id", "at", "first_version
 FREQUENT = "write", "append", "cas", "upload", "upload-begin", "upload-part", "lease", "incr", "check"
 
 
+@attrs.frozen
+class Theme:
+    """Few commands, which therefore meet often."""
+
+    titles: tuple[str, ...] = ()
+    """All commands if empty."""
+    step_seconds: int = 1
+    has_rule: bool = False
+    is_upgraded: bool = False
+    """Whether the log begins in the previous cluster version."""
+    has_many_files: bool = False
+    fields: dict[str, tuple] = attrs.Factory(dict)
+    """Replaces entries of `FIELDS`."""
+
+
+THEMES = (
+    Theme(("write", "delete", "revert-all"), has_rule=True, fields={"attributes": ((), LOCKED), "exptime": (0, 900)}),
+    Theme(("write",), fields={"attributes": ((), OWNED)}),
+    *[Theme(("write", "write", "append", "set-attributes", "delete", "revert-all", "revert"), has_rule=True)] * 2,
+    *[Theme(("write", "upload-begin", "lifecycle", *["remove what is due"] * 6), 5 * 3600, has_rule=True)] * 2,
+    Theme(("append", "delete"), step_seconds=600),
+    *[Theme(("upload", "upload", "write", "append", "delete", "set quota", "copy", "truncate"), is_upgraded=True)] * 2,
+    Theme(("delete-all", "rename-all"), has_many_files=True),
+)
+
+
 class Declared:
     """Makes the batches of a release that declares its commands."""
 
-    def __init__(self, store, random, has_users):
+    def __init__(self, store, random, has_users, theme):
         from fileserver.model import commands
         from fileserver.model.users import Author
         from fileserver.model.versions import SUPPORTED_VERSION
 
-        store.upgrade(SUPPORTED_VERSION)
+        store.upgrade(SUPPORTED_VERSION - theme.is_upgraded)
         self.store, self.random, self.model, self.number = store, random, commands, 0
-        self.has_users = has_users
+        self.has_users, self.theme, self.last_version = has_users, theme, SUPPORTED_VERSION
         self.authors = None, Author(b"tom"), Author(b"anna", -1), *[Author(b"root", -1)] * 3
         titles = {kind: declared.title for kind, declared in commands.DECLARATIONS.items()}
         self.imports = [kind for kind, title in titles.items() if title == "import"]
         left_out = () if has_users else ("set user", "remove user")
         self.kinds = [kind for kind, title in titles.items() if title not in left_out]
         self.kinds += [kind for kind, title in titles.items() if title in FREQUENT] * 2
+        self.kinds = [kind for each in theme.titles for kind, title in titles.items() if title == each] or self.kinds
 
     def batch(self, step, is_import):
         from fileserver.store.formats.batches import encode_batch
 
-        model, random = self.model, self.random
+        model, random, theme = self.model, self.random, self.theme
+        if theme.is_upgraded and step == BATCHES // 2:
+            self.store.upgrade(self.last_version)
         if is_import and step < 6:
             kinds = {0: [model.BeginImport], 5: [model.EndImport]}.get(step, [*self.imports, model.Write])
             commands = [self.command(kind) for kind in kinds if step in (0, 5) or kind is not model.EndImport]
@@ -101,21 +149,37 @@ class Declared:
             added = [model.SetUser(name, settings, False) for name, settings in zip(USERS, SETTINGS[:2], strict=False)]
             commands = [model.RemoveUser(b"anyone")] if step else added
             proposals = [model.Proposal((each,), author=self.authors[-1]) for each in commands]
-        elif step % 40 == 6 and hasattr(model, "SetRule") and random.random() < 0.5:
+        elif step % 40 == 6 and hasattr(model, "SetRule") and (theme.has_rule or random.random() < 0.5):
             proposals = [model.Proposal((model.SetRule(b"", 1),), author=self.authors[-1])]
+        elif theme.has_many_files and step < 4:  # One file too many, and then exactly the limit.
+            proposals = [model.Proposal((each,)) for each in self.many_files(step)]
         elif random.random() < 0.15:  # Runs of plain writes have a format and a shortcut of their own.
             proposals = [model.Proposal((model.Write(name, b"plain"),)) for name in random.choices(NAMES, k=3)]
         else:
             proposals = [self.proposal() for _ in range(4)]
-        return encode_batch(proposals, self.store.cluster_version, date_us=DATE_US + step * SECOND_US)
+        proposals = [each for each in proposals if all(map(self.is_known, each.commands))]
+        date_us = DATE_US + step * theme.step_seconds * SECOND_US
+        return encode_batch(proposals or [self.plain_write()], self.store.cluster_version, date_us=date_us)
+
+    def is_known(self, command):
+        return self.model.DECLARATIONS[type(command)].since <= self.store.cluster_version
+
+    def plain_write(self):
+        return self.model.Proposal((self.model.Write(b"a", b"plain"),))
+
+    def many_files(self, step):
+        model = self.model
+        if step == 0:
+            return [model.Write(b"many/%d" % number, b"") for number in range(BY_PREFIX_FILES_MAX + 1)]
+        return [[model.DeleteAll(b"many/")], [model.Delete(b"many/0")], [model.DeleteAll(b"many/")]][step - 1]
 
     def proposal(self):
         model, random = self.model, self.random
-        is_transaction = random.random() < 0.15
+        is_transaction = random.random() < 0.15 and not self.theme.titles
         kinds = model.TransactionCommand.__args__ if is_transaction else self.kinds
         commands = tuple(map(self.command, random.choices(kinds, k=1 + is_transaction)))
         once = staged = None
-        if random.random() < 0.15:
+        if random.random() < 0.15 and self.store.cluster_version > 1:  # Version 1 can't combine it with flags.
             self.number += 1
             once = model.RequestId(b"job", max(self.number - random.choice((0, 0, 0, 1, 2)), 1))
         if not is_transaction and type(commands[0]) in (model.Write, model.Append) and random.random() < 0.3:
@@ -148,6 +212,10 @@ class Declared:
             return PREFIXES if title.endswith("-all") or title in ("keep", "lease", "set quota") else NAMES
         if title == "upload" and field.name in ("upload", "target"):  # Release 0.3.0 calls a staging an upload.
             return FIELDS["staging"]
+        if field.name == "attributes" and self.store.cluster_version == 1:
+            return ((),)
+        if field.name in self.theme.fields:
+            return self.theme.fields[field.name]
         if field.name == "content":
             return SPECIAL_CONTENTS.get(title, CONTENTS)
         if field.name in VERSION_FIELDS:
@@ -161,7 +229,7 @@ class Declared:
 class Numbered:
     """Makes the batches of releases 0.1.0 and 0.2.0, whose commands are rows of five fields."""
 
-    def __init__(self, store, random, has_users):
+    def __init__(self, store, random, has_users, _theme):
         self.store, self.random, self.has_users = store, random, has_users
         self.is_first = type(store).__module__ == "fileserver.store"
 
@@ -223,18 +291,19 @@ def first_module(*names):
     return import_module(names[-1])
 
 
-def record(seed):
+def record(seed, theme):
     """Return one log."""
     machines = first_module("fileserver.server.backend.machine", "fileserver.cluster.machine", "fileserver.machine")
-    store = machines.Store()
-    maker = (Declared if hasattr(store, "upgrade") else Numbered)(store, Random(seed), has_users=seed % 2)
+    store, is_mixed = machines.Store(), not theme.titles
+    maker = (Declared if hasattr(store, "upgrade") else Numbered)(store, Random(seed), is_mixed and seed % 2, theme)
     steps = []
     for step in range(BATCHES):
-        payload, clock_us = maker.batch(step, is_import=seed % 4 == 0), (step + 1) * SECOND_US
+        payload, clock_us = maker.batch(step, is_mixed and seed % 4 == 0), (step + 1) * theme.step_seconds * SECOND_US
         results = machines.StoreMachine(store).pack_results(store.apply(clock_us, 1, BytesIO(payload)))
-        steps.append((clock_us, payload, results, store.state_hash()))
-    return {"cluster_version": getattr(store, "cluster_version", 1), "steps": steps, "snapshot": [*store.snapshot()]}
+        steps.append((getattr(store, "cluster_version", 1), clock_us, payload, results, store.state_hash()))
+    return {"steps": steps, "snapshot": [*store.snapshot()]}
 
 
 if __name__ == "__main__":
-    Path(sys.argv[1]).write_bytes(lzma.compress(cbor2.dumps([record(seed) for seed in range(LOGS)])))
+    logs = [record(seed, theme) for seed, theme in enumerate([*[Theme()] * LOGS, *THEMES])]
+    Path(sys.argv[1]).write_bytes(lzma.compress(cbor2.dumps(logs)))

@@ -37,9 +37,10 @@ def changes_in(store, first_version):
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_released_log_has_the_same_results(release):
     for log in logs_of(release):
-        version = log["cluster_version"]
-        store = new_store(cluster_version=version)
-        for clock_us, payload, results, state_hash in log["steps"]:
+        store = new_store(cluster_version=log["steps"][0][0])
+        for version, clock_us, payload, results, state_hash in log["steps"]:
+            if version > store.cluster_version:
+                store.upgrade(version)
             found = store.apply(clock_us, 1, BytesIO(payload))
             expected = [*map(encode_result, unpack_results(results))]
             assert [*map(encode_result, found)] == expected, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
@@ -55,8 +56,8 @@ def test_every_command_succeeds_in_the_logs(version):
     succeeded = {
         type(command)
         for log in logs_of(FIRST_RELEASES[version])
-        for _, payload, results, _ in log["steps"]
-        for proposal, result in zip(decoded(payload, version), unpack_results(results), strict=True)
+        for written_in, _, payload, results, _ in log["steps"]
+        for proposal, result in zip(decoded(payload, written_in), unpack_results(results), strict=True)
         if isinstance(result, int | File)
         for command in proposal.commands
     }
