@@ -85,8 +85,10 @@ def test_the_example_of_a_field(source: Path, tmp_path: Path) -> None:
         changes, "from fileserver.store.refused", f"from fileserver.model.versions import VERSION_{SUPPORTED_VERSION}"
     )
     insert(changes, "        return old.identity, renamed_us", rule)
-    done = run_tests(tmp_path, "tests/stage1_fileserver/backup/test_file_fields.py", REPLAY)
-    assert done.returncode == 0, done.stdout + done.stderr
+    done = run_tests(tmp_path, "--maxfail=2", "tests/stage1_fileserver/backup/test_file_fields.py", REPLAY)
+    # The step about dumps has no example, so a test has to insist on it.
+    failed = re.findall(r"(?m)^(?:FAILED|ERROR) \S+::(\w+)", done.stdout)
+    assert failed == ["test_released_clients_get_no_later_fields"], done.stdout + done.stderr
 
 
 @pytest.mark.slow
