@@ -82,7 +82,7 @@ def main() -> int:
         return 2
     _, kind, *module = sys.argv
     try:
-        with stoppable(), (ROOT / ".venv.lock").open("w") as lock:
+        with stoppable(), (ROOT / ".venv.lock").open("a") as lock:
             wait_for_turn(lock)
             environment = own_environment()
             if not environment.is_ready(kind):
@@ -254,7 +254,7 @@ def create_empty(environment: Environment, python: Python) -> None:
 
 def install(environment: Environment, lock_file: Path, python: Python) -> None:
     """Install exactly the packages in the lock file, and check their hashes."""
-    arguments = ["install", "--quiet", "--disable-pip-version-check", "--no-input"]
+    arguments = ["install", "--quiet", "--disable-pip-version-check", "--no-input", "--no-user"]
     arguments += ["--require-hashes", "--no-deps", "--requirement", str(lock_file)]
     target = str(environment.python)
     inside = next(environment.path.glob("lib/python3*/site-packages/pip"), None)
