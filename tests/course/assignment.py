@@ -18,6 +18,7 @@ from tests.course.parts import PARTS
 ROOT = Path(__file__).resolve().parents[2]
 COPIED = (
     "bin",
+    "deploy",
     "docs",
     "fileserver",
     "raftnode",
@@ -34,6 +35,7 @@ LEFT_OUT = (
     "tests/course/assignment.py",
     "tests/course/gaps.py",
     "tests/project",
+    "tests/stage4_cluster/operations/test_containers.py",
     "tests/stage5_evidence/planted",
     "tests/stage5_evidence/simulation/test_planted_bugs.py",
 )
