@@ -14,6 +14,7 @@ import tarfile
 import tomllib
 import zipfile
 from importlib.metadata import PathDistribution
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -22,13 +23,17 @@ from packaging.requirements import Requirement
 from tests.support.ports import reserve
 from tests.support.processes import Process
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(not find_spec("pip"), reason="this environment has no pip; use bin/test"),
+]
 ROOT = Path(__file__).resolve().parents[2]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROGRAM = Path(__file__).with_name("installed_program.py")
 TYPED_PROGRAM = Path(__file__).with_name("typed_program.py")
-NEWEST = "3.14"
-"""The latest Python that is supported. The other tests run with the one of ``.venv``: the oldest, in CI."""
+_, *BETWEEN, NEWEST = re.findall(r"Python :: (3\.\d+)", " ".join(SETTINGS["project"]["classifiers"]))
+"""The supported Pythons. Most tests run with the one of ``.venv``: the oldest, in CI."""
 THE_OTHER = "python-statemachine"
 OURS = {"PYTHONPATH", "PYTHONHOME", "PYTEST_ADDOPTS"}
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name not in OURS}
@@ -117,6 +122,15 @@ def test_a_wheel_and_python_statemachine_work_together(wheel: Path, tmp_path: Pa
     run(environment / "bin" / "python", "-c", f"{imports_quintet}; {imports_the_other}")
     pip(environment, "uninstall", "--yes", "quintet")
     run(environment / "bin" / "python", "-c", imports_the_other)
+
+
+@pytest.mark.evidence
+@pytest.mark.parametrize("version", BETWEEN)
+def test_a_cluster_with_each_other_python(wheel: Path, tmp_path: Path, version: str) -> None:
+    environment = tmp_path / "environment"
+    run(python(version, tmp_path / "python"), "-m", "venv", environment)
+    pip(environment, "install", wheel, THE_OTHER)
+    check_use(environment, tmp_path / "data")
 
 
 def test_the_extra_dev_has_the_tools_of_the_dependency_group(wheel: Path) -> None:
