@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -74,7 +75,10 @@ def main(arguments: list[str] | None = None) -> int:
     os.chdir(ROOT)
     steps = steps_for(options, pytest_options)
     limit = tiers.FULL if options.what == ["full"] else tiers.EVIDENCE
-    return run_all(steps, options.step_minutes * 60, stages.what_else(limit))
+    try:
+        return run_all(steps, options.step_minutes * 60, stages.what_else(limit))
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT
 
 
 def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[Step]:
@@ -130,14 +134,12 @@ def evidence_steps(workers: int, pytest_options: list[str], sample: int | None) 
     patience = ("--timeout=900", "-o", "faulthandler_timeout=1000")
     computing = pytest_command(min(workers, 2), "--dist=worksteal", *patience, "-m", "computing", *options)
     simulation = ["fileserver.cli", "simulate", "--first-seed", str(first), "--seeds", str(count)]
-    steps = [
+    return [
         Step("pytest: evidence", waiting, variables),
         Step("pytest: planted bugs, seeds and crash images", computing, variables, is_in_background=True),
         Step(f"simulation of {count} seeds from {first}", [*simulation, "--jobs", str(workers)], is_in_background=True),
+        Step("measurements", pytest_command(1, "-m", "alone", "--tier=all", *pytest_options), variables, is_alone=True),
     ]
-    if sample is None:
-        steps.append(Step("measurements", pytest_command(1, "-m", "alone", *options), variables, is_alone=True))
-    return steps
 
 
 def number_of_commit() -> int:

@@ -46,12 +46,12 @@ def _number_of(nodeid: str) -> int:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not tiers.is_chosen_by_hand(config):
+    if not tiers.names_paths(config):
         items.sort(key=lambda item: _number_of(item.nodeid))
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if not tiers.is_chosen_by_hand(config) and not hasattr(config, "workerinput"):
+    if not tiers.names_paths(config) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(_Report(config))
 
 
@@ -62,13 +62,16 @@ class _Report:
         self._outcomes: defaultdict[int, Counter[str]] = defaultdict(Counter)
 
     @pytest.hookimpl(tryfirst=True)
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        stage = _number_of(report.nodeid)
+    def pytest_runtest_logstart(self, nodeid: str) -> None:
+        stage = _number_of(nodeid)
         terminal = self._config.pluginmanager.get_plugin("terminalreporter")
         if stage not in self._outcomes and terminal is not None:
             terminal.write(f"\n{self._titles[stage]}\n", bold=True, flush=True)
+        self._outcomes.setdefault(stage, Counter())
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         outcome, _, _ = self._config.hook.pytest_report_teststatus(report=report, config=self._config)
-        self._outcomes[stage][outcome] += bool(outcome)  # A setup or teardown that passes has none.
+        self._outcomes[_number_of(report.nodeid)][outcome] += bool(outcome)  # A setup or teardown that passes has none.
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Iterator[None]:

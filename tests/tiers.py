@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from functools import cache
 from itertools import groupby
 from pathlib import Path
 
@@ -32,7 +33,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--tier",
         choices=LIMITS,
-        help="run the tests up to this tier (default: quick, or all if tests are chosen by path, -k, -m or --lf)",
+        help="run the tests up to this tier (default: quick; full with -k or -m; all if a path is named)",
     )
     group.addoption(
         "--sample",
@@ -43,17 +44,24 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--shuffle", type=int, metavar="SEED", help="run the files, and their tests, in random order")
 
 
-def is_chosen_by_hand(config: pytest.Config) -> bool:
-    """Whether the command line asks for particular tests. Leaving some out, as with ``-k "not mount"``, doesn't."""
-    option, here = config.option, config.invocation_params.dir
-    names_paths = not all(_TESTS.is_relative_to((here / each).resolve()) for each in config.args)
-    matches = any(each and not each.startswith("not ") for each in (option.keyword, option.markexpr))
-    return names_paths or matches or config.getoption("lf", False)
+def names_paths(config: pytest.Config) -> bool:
+    """Whether the run is for particular files or folders, which includes running pytest in one of those folders."""
+    return not all(_TESTS.is_relative_to((config.invocation_params.dir / each).resolve()) for each in config.args)
 
 
 def limit_of(config: pytest.Config) -> int:
     """Return the last tier of a run."""
-    return LIMITS[config.option.tier or ("all" if is_chosen_by_hand(config) else "quick")]
+    option = config.option
+    if option.tier or names_paths(config):
+        return LIMITS[option.tier or "all"]
+    if option.keyword or option.markexpr:
+        return max([FULL, *(TIERS.get(word, FULL) for word in re.findall(r"\w+", option.markexpr))])
+    return QUICK
+
+
+def _repeated(config: pytest.Config) -> Collection[str]:
+    """Return the tests that ``--lf`` asks for, whatever their tier."""
+    return config.cache.get("cache/lastfailed", ()) if config.getoption("lf", False) else ()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -61,8 +69,9 @@ def pytest_cmdline_main(config: pytest.Config) -> Iterator[None]:
     """Run whole tiers in parallel. The tests of one file stay together, as they may share a cluster."""
     option = config.option
     if config.pluginmanager.hasplugin("xdist") and not hasattr(config, "workerinput"):
-        is_interactive = option.usepdb or option.trace or option.capture == "no"
-        if option.numprocesses is None and not is_interactive and not is_chosen_by_hand(config):
+        if option.usepdb or option.trace or option.capture == "no":  # Workers have no terminal.
+            option.numprocesses = 0
+        elif option.numprocesses is None and not names_paths(config):
             option.numprocesses = WORKERS
         if option.numprocesses and option.dist == "no":
             option.dist, option.loadscopereorder = "loadfile", False
@@ -87,18 +96,28 @@ def tier_of(item: pytest.Item) -> int:
     return _nearest_tier([mark.name for mark in node.own_markers] for node in item.iter_parents())
 
 
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Don't import a file whose text shows that it has only later tiers. Each worker would spend seconds on those."""
-    if not collection_path.match("test_*.py") or limit_of(config) == EVIDENCE:
-        return None
-    text, marker = collection_path.read_text(), r"\bmark\.(\w+)"
+@cache
+def _first_tier_in(config: pytest.Config, file: Path) -> int:
+    """Return the first tier that a file may have tests of, judging by its text."""
+    text, marker = file.read_text(), r"\bmark\.(\w+)"
     of_file = re.findall(marker, "".join(re.findall(r"(?ms)^pytestmark = .*?^\S", text)))
-    of_folders = ([mark.name for mark in _marks_of_folder(config, each)] for each in collection_path.parents)
-    possible = [
-        _nearest_tier([of_file, *of_folders]),
-        *(TIERS.get(name, EVIDENCE) for name in re.findall(marker, text)),
-    ]
-    return min(possible) > limit_of(config) or None
+    of_folders = ([mark.name for mark in _marks_of_folder(config, each)] for each in file.parents)
+    mentioned = (TIERS.get(name, EVIDENCE) for name in re.findall(marker, text))
+    return min([_nearest_tier([of_file, *of_folders]), *mentioned])
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Don't import files that have only later tiers, on which each worker would spend seconds."""
+    if not collection_path.match("test_*.py") or _repeated(config):
+        return None
+    return _first_tier_in(config, collection_path) > limit_of(config) or None
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Let ``-m core`` and ``-m quick`` find all tests of those tiers."""
+    tier = tier_of(item)
+    if tier <= QUICK:
+        item.add_marker("core" if tier == CORE else "quick")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -113,8 +132,10 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    limit = limit_of(config)
-    left_out = {item for item in items if tier_of(item) > limit}
+    if hidden := [item.nodeid for item in items if tier_of(item) < _first_tier_in(config, item.path)]:
+        raise pytest.UsageError(f"{hidden[0]} would be left out of its tier: write its marker as pytest.mark.NAME")
+    limit, repeated = limit_of(config), _repeated(config)
+    left_out = {item for item in items if tier_of(item) > limit and item.nodeid not in repeated}
     if config.option.sample is not None:
         # Neighbours cost about the same, so taking every nth test gives samples of similar length.
         long = [item for item in items if tier_of(item) > FULL and item.get_closest_marker("evidence")]

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from tests import tiers
-from tests.runner import ROOT, parse, steps_for
+from tests.runner import ROOT, evidence_steps, parse, steps_for
 from tests.support import forks
 
 pytestmark = pytest.mark.full
@@ -43,7 +43,8 @@ def test_long(number): pass
 @pytest.mark.full
 def test_short(): pass
 @pytest.mark.computing
-def test_computing(): pass
+@pytest.mark.parametrize("number", range({tiers.SAMPLES}))
+def test_computing(number): pass
 @pytest.mark.alone
 def test_alone(): pass
 """,
@@ -51,8 +52,8 @@ def test_alone(): pass
 }
 QUICK = ["unmarked", "assigned", "chosen", "project"]
 FULL = [*QUICK, "marked_file", "marked_folder", "short"]
-EVIDENCE = [*(f"long[{number}]" for number in range(tiers.SAMPLES)), "computing", "alone"]
-ALL = [*FULL, "slow_case[1]", *EVIDENCE]
+EVIDENCE = [f"{name}[{number}]" for name in ("long", "computing") for number in range(tiers.SAMPLES)]
+ALL = [*FULL, "slow_case[1]", *EVIDENCE, "alone"]
 
 
 @pytest.fixture
@@ -83,12 +84,22 @@ def chosen(run, *arguments, **options):
     return re.findall(r"::test_(\S+)", run("--collect-only", "-q", *arguments, **options))
 
 
+def chosen_by(run, steps):
+    commands = [step.command for step in steps if step.command[0] == "pytest"]
+    selections = [[word for word in command[1:] if not word.startswith("--cov")] for command in commands]
+    return [name for selection in selections for name in chosen(run, *selection)]
+
+
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
         ([], QUICK),
         (["tests/"], QUICK),
-        (["-k", "not chosen"], ["unmarked", "assigned", "project"]),
+        (["--lf"], QUICK),
+        (["-k", "not chosen"], {*FULL} - {"chosen"}),
+        (["-m", "not slow"], FULL),
+        (["-m", "core and not slow"], ["assigned"]),
+        (["-m", "quick"], ["unmarked", "chosen", "project"]),
         (["--tier=core"], ["assigned"]),
         (["--tier=full"], FULL),
         (["tests/stage4_cluster/deeper/test_mixed.py"], ["marked_folder", "chosen"]),
@@ -97,8 +108,20 @@ def chosen(run, *arguments, **options):
         (["-m", "slow"], ["slow_case[1]"]),
     ],
 )
-def test_the_nearest_marker_decides_unless_tests_are_chosen_by_hand(run, arguments, expected):
+def test_the_nearest_marker_decides(run, arguments, expected):
     assert sorted(chosen(run, *arguments)) == sorted(expected)
+
+
+def test_a_failure_of_any_tier_is_repeated(run, tmp_path):
+    (tmp_path / "tests/stage4_cluster/test_broken.py").write_text("def test_broken(): assert False")
+    run("tests/stage4_cluster", status=1)
+    assert chosen(run, "--lf") == ["broken"]
+
+
+def test_a_marker_that_the_text_does_not_show_is_refused(run, tmp_path):
+    text = "import pytest\n@getattr(pytest.mark, 'quick')\ndef test_hidden(): pass"
+    (tmp_path / "tests/stage4_cluster/test_hidden.py").write_text(text)
+    run("--collect-only", "--tier=all", status=pytest.ExitCode.USAGE_ERROR)
 
 
 def test_pytest_in_a_folder_runs_all_of_that_folder(run):
@@ -106,15 +129,13 @@ def test_pytest_in_a_folder_runs_all_of_that_folder(run):
 
 
 def test_all_runs_every_test_once(run):
-    commands = [step.command for step in steps_for(*parse(["all"])) if step.command[0] == "pytest"]
-    selections = [[word for word in command[1:] if not word.startswith("--cov")] for command in commands]
-    assert sorted(name for selection in selections for name in chosen(run, *selection)) == sorted(ALL)
+    assert sorted(chosen_by(run, steps_for(*parse(["all"])))) == sorted(ALL)
 
 
 @pytest.mark.slow
 def test_consecutive_samples_have_all_of_the_evidence(run):
-    samples = [chosen(run, "-m", "evidence", f"--sample={number}") for number in range(tiers.SAMPLES)]
-    assert sorted(name for sample in samples for name in sample) == sorted(EVIDENCE + ["short"] * tiers.SAMPLES)
+    sampled = [name for number in range(tiers.SAMPLES) for name in chosen_by(run, evidence_steps(1, [], number))]
+    assert sorted(sampled) == sorted(EVIDENCE + ["short", "alone"] * tiers.SAMPLES)
 
 
 def test_a_seed_stands_for_one_order(run):

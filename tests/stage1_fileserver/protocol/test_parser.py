@@ -38,8 +38,6 @@ from fileserver.model.queries import Dump, GetStatus, ListFiles, Log, Read, Read
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import BadRequest, Commit, Help, Introduce, Quit, Request
 
-pytestmark = pytest.mark.core
-
 MAX_FILE_BYTES = 1000
 """The limit of most tests' parsers."""
 

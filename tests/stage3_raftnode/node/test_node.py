@@ -10,8 +10,6 @@ from raftnode.node.peer_status import PeerStatus
 from raftnode.sessions.submissions import Lane
 from tests.stage3_raftnode.node.clusters import PATIENCE_SECONDS, numbered, open_cluster
 
-pytestmark = pytest.mark.core
-
 
 @pytest.mark.full
 @pytest.mark.parametrize("count", [1, 10, 100, 1000])

@@ -152,6 +152,7 @@ async def test_every_change_is_made_once_while_leaders_are_killed(five: Cluster,
     figure(f"two leaders killed during {appended.total()} appends and {swapped['OK']} + {swapped['ERR_VERSION']} cas")
 
 
+@pytest.mark.core
 async def test_500_clients_write_one_file_10_times_each(five: Cluster, figure: Figure) -> None:
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five, each=100)

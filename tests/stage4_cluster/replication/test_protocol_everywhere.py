@@ -13,7 +13,7 @@ from tests.support.clusters import Cluster, eventually
 from tests.support.expiry import ExpiringFile
 from tests.support.line_client import NOT_FOUND, LineClient, cas, change, connected, version_in
 
-pytestmark = pytest.mark.core
+pytestmark = pytest.mark.quick
 
 _numbers = count(1)
 
@@ -31,6 +31,7 @@ def name() -> str:
     return f"file-{next(_numbers)}"
 
 
+@pytest.mark.core
 async def test_write_read_write_cas_delete(client: LineClient, name: str) -> None:
     assert await client.ask(b"read %b\r\n" % name.encode()) == NOT_FOUND
     first = version_in(await client.ask(b"write %b 5\r\nhello\r\n" % name.encode()))
@@ -46,11 +47,13 @@ async def test_write_read_write_cas_delete(client: LineClient, name: str) -> Non
     assert await client.ask(b"write %b 0\r\n\r\n" % name.encode()) == b"OK %d\r\n" % (first + 4)
 
 
+@pytest.mark.core
 async def test_lines_may_end_in_a_bare_line_feed(client: LineClient, name: str) -> None:
     version = version_in(await client.ask(b"write %b 3\nabc\n" % name.encode()))
     assert await client.ask(b"  read   %b  \n" % name.encode()) == b"CONTENTS %d 3 0\r\nabc\r\n" % version
 
 
+@pytest.mark.core
 async def test_cas_of_a_missing_file(client: LineClient, name: str) -> None:
     assert await client.ask(cas(name, 7, b"x")) == NOT_FOUND
     assert await client.stat(name) is None
@@ -77,6 +80,7 @@ async def test_a_change_with_once_is_made_once_through_any_servers(five: Cluster
             assert (file.version, file.content) == (version, b"abc")
 
 
+@pytest.mark.core
 async def test_delete_of_a_given_version(client: LineClient, name: str) -> None:
     version = await client.write(name, b"x")
     assert await client.ask(f"delete {name} {version + 5}\r\n".encode()) == b"ERR_VERSION %d\r\n" % version
@@ -171,6 +175,7 @@ async def test_quit(client: LineClient) -> None:
     assert await client.is_closed()
 
 
+@pytest.mark.core
 async def test_a_file_may_contain_any_bytes(client: LineClient, name: str) -> None:
     content = bytes(range(256)) * 4 + b"\r\nread x\r\n\n\r\r\n\x00" * 10
     await client.write(name, content)
@@ -189,6 +194,7 @@ async def test_files_of_different_sizes(client: LineClient, name: str) -> None:
         assert (file.version, file.content) == (version, content)
 
 
+@pytest.mark.core
 async def test_a_request_in_chunks_of_one_byte(client: LineClient, name: str) -> None:
     requests = b"write %b 6\r\na\r\nb\r\n\r\nread %b\r\n" % (name.encode(), name.encode())
     for position in range(len(requests)):
@@ -197,6 +203,7 @@ async def test_a_request_in_chunks_of_one_byte(client: LineClient, name: str) ->
     assert await client.reply() == b"CONTENTS %d 6 0\r\na\r\nb\r\n\r\n" % version
 
 
+@pytest.mark.core
 async def test_pipelined_requests_are_answered_in_order(client: LineClient, name: str) -> None:
     """A read sees the writes before it, and not the ones after it."""
     first = await client.write(name, b"start")
@@ -279,6 +286,7 @@ ENDS_ARE_UNKNOWN = (
 )
 
 
+@pytest.mark.core
 async def test_malformed_requests_with_a_known_end(client: LineClient, name: str) -> None:
     version = await client.write(name, b"")
     for request in ENDS_ARE_KNOWN:
@@ -313,6 +321,7 @@ async def test_a_path_of_1024_bytes_is_accepted(client: LineClient) -> None:
     await client.delete("ü" * 512)
 
 
+@pytest.mark.core
 async def test_files_expire_on_time_and_each_takes_a_version(five: Cluster) -> None:
     """Clients of all five servers check this at the same time."""
     async with AsyncExitStack() as stack:
@@ -332,6 +341,7 @@ async def test_files_expire_on_time_and_each_takes_a_version(five: Cluster) -> N
         assert await clients[0].write("before-expiry", b"") == first + 10 + 5 + 1
 
 
+@pytest.mark.core
 async def test_a_later_change_replaces_the_expiry(five: Cluster) -> None:
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(connected(five.port(server_id))) for server_id in five.ids]

@@ -1,0 +1,5 @@
+"""The markers of this folder."""
+
+import pytest
+
+pytestmark = pytest.mark.core
