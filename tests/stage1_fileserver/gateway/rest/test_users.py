@@ -17,8 +17,7 @@ def basic(user: str, token: str) -> str:
     return f"Basic {b64encode(f'{user}:{token}'.encode()).decode()}"
 
 
-@pytest.fixture(scope="module")
-def web() -> Iterator[Web]:
+def serve() -> Iterator[Web]:
     """A server with the admin root, and anna, who may read what begins with ``conf/`` and write ``conf/anna``."""
     with alone() as client_port, web_next_to(client_port) as web:
         commands = []
@@ -32,6 +31,11 @@ def web() -> Iterator[Web]:
             while received := admin.recv(1000):
                 assert b"ERR" not in received
         yield web
+
+
+web = pytest.fixture(serve, scope="module", name="web")
+own_web = pytest.fixture(serve, name="own_web")
+"""For tests that add files, which others would find in their listings."""
 
 
 @pytest.mark.full
@@ -103,8 +107,8 @@ def test_permissions_of_a_user(web: Web, authorization: str) -> None:
     assert changes[-1]["client"] == "anna"
 
 
-def test_permissions_apply_to_both_paths_and_to_folders(web: Web) -> None:
-    anna = partial(web, Authorization="Bearer anna.secret")
+def test_permissions_apply_to_both_paths_and_to_folders(own_web: Web) -> None:
+    anna = partial(own_web, Authorization="Bearer anna.secret")
     assert anna("COPY", "/files/conf/a", Destination="/files/conf/anna2/a").status == 201
     for method, source, target in (
         ("COPY", "other", "conf/anna3"),
@@ -196,8 +200,8 @@ def test_a_large_body_ends_the_connection_of_a_client_that_has_to_sign_in(web: W
     assert "connection" not in web("PUT", "/files/conf/a", bytes(1000)).headers
 
 
-def test_only_an_admin_changes_rules_and_purges(web: Web) -> None:
-    root, anna = (partial(web, Authorization=basic(user, "secret")) for user in ("root", "anna"))
+def test_only_an_admin_changes_rules_and_purges(own_web: Web) -> None:
+    root, anna = (partial(own_web, Authorization=basic(user, "secret")) for user in ("root", "anna"))
     rule, file = "/rules?prefix=conf/anna/kept/", "conf/anna/kept/a"
     assert (root("GET", rule).json["is_admin"], anna("GET", rule).json["is_admin"]) == (True, False)
     assert (anna("PUT", rule).status, root("PUT", rule).status, anna("DELETE", rule).status) == (403, 204, 403)
