@@ -183,7 +183,7 @@ class Cluster:
         self.model = Model()
         self.mount: Mounted | None = None
         self.generation = 0
-        """How often the cluster was recovered or replaced."""
+        """How often the cluster was recovered or replaced in this example."""
 
     def machine(self, number: int) -> Machine:
         return Machine(self.directory / str(number), self._first_port + number - 1)

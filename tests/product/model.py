@@ -179,7 +179,7 @@ class Model:
             if name not in intent.optional and not is_as_wanted(self.tree.files.get(name), file):
                 obstacle = why
         may_fail = intent.may_fail or not self.may(user, "write", "") or allowed != intent.changes
-        may_fail |= self.may_refuse_content and (any(allowed.values()) or not allowed)
+        may_fail |= self.lacks_room or (bool(self.quotas) and (any(allowed.values()) or not allowed))
         intent = attrs.evolve(intent, changes=allowed, obstacle=obstacle, may_fail=may_fail)
         check_outcome(self.tree, after, status, intent)
         for prefix, (unit, maximum) in self.quotas.items():

@@ -22,6 +22,8 @@ class Bug(NamedTuple):
     """The commit that has fixed it."""
     subjects: str
     """The steps that have to meet."""
+    complaint: str
+    """A regular expression that tells its failure from others."""
     file: str
     right: str
     wrong: str
@@ -30,39 +32,39 @@ class Bug(NamedTuple):
 _ADMIN = "cli/fs_commands/admin"
 # fmt: off
 BUGS = {
-    "restore-skips-a-file-and-succeeds": Bug("c837eeb0", "backups",
+    "restore-skips-a-file-and-succeeds": Bug("c837eeb0", "backups", "it has left",
         f"{_ADMIN}/restore_only.py", 'if report.counts["skipped"]:', "if False:"),
-    "purge-misses-the-old-folder": Bug("5416c32e", "past,folders",
+    "purge-misses-the-old-folder": Bug("5416c32e", "past,folders", "doesn't warn",
         f"{_ADMIN}/keeping.py", "recursive and _note_on_move(", "False and _note_on_move("),
-    "mount-keeps-sizes-after-restore": Bug("fbb660d2", "backups,costly",
+    "mount-keeps-sizes-after-restore": Bug("fbb660d2", "backups,locks,costly", "mount|still be read",
         "mount/coherence.py", "self._nodes.start_over()", "pass"),
-    "open-files-show-undone-content": Bug("feb9f83f", "backups,locks,costly",
+    "open-files-show-undone-content": Bug("feb9f83f", "backups,locks,costly", "still be read",
         "mount/nodes.py", "if node.handles and not (node.is_private or node.is_taken):", "if False:"),
-    "failed-handshake-aborts-mount": Bug("34efc223", "backups,costly",
+    "failed-handshake-aborts-mount": Bug("34efc223", "backups,costly", "mount of .* has ended",
         "client/drivers/nonblocking.py", "handshake(channel.close,", "handshake(encrypted.close,"),
-    "join-token-outlives-its-admin": Bug("f7487ea0", "members,costly",
+    "join-token-outlives-its-admin": Bug("f7487ea0", "members,costly", "has joined",
         "server/backend/admissions.py", "users.rights(None).has_all or terms", "True or terms"),
-    "health-overlooks-a-full-disk": Bug("1c5c6482", "servers,costly",
+    "health-overlooks-a-full-disk": Bug("1c5c6482", "servers,costly", "says nothing",
         "model/problems.py", "elif size_bytes and free_bytes <", "elif False and free_bytes <"),
-    "health-overlooks-the-old-cluster": Bug("7d404c77", "members,costly",
+    "health-overlooks-the-old-cluster": Bug("7d404c77", "members,costly", "overlooks",
         f"{_ADMIN}/verdict.py", " + [*_rivals(rows, newest)]", ""),
-    "health-judges-another-cluster": Bug("6c83ecde", "members,costly",
+    "health-judges-another-cluster": Bug("6c83ecde", "members,costly", "calls a cluster healthy",
         f"{_ADMIN}/health.py", "return as_named(rows, given, cluster_id)", "return rows"),
-    "join-succeeds-without-joining": Bug("7bb05214", "members,costly",
+    "join-succeeds-without-joining": Bug("7bb05214", "members,costly", "without joining",
         "cli/fileserver_setup.py", "joining.check_membership(config, token)", "pass"),
-    "old-server-leaves-with-its-replacement": Bug("437f3838", "members,costly",
+    "old-server-leaves-with-its-replacement": Bug("437f3838", "members,costly", "^call_off",
         f"{_ADMIN}/members.py", "if joining and joining <= set(ids):", "if False:"),
-    "revert-deletes-held-locks": Bug("c1a73d0b", "past,locks",
+    "revert-deletes-held-locks": Bug("c1a73d0b", "past,locks", "^revert.*a lock",
         "model/lock_marks.py", "return now if now is not None and is_live_lock(now) else None", "return None"),
-    "restore-displaces-a-holder": Bug("2ff50805", "backups,locks",
+    "restore-displaces-a-holder": Bug("2ff50805", "backups,locks", "^restore.*a lock",
         "backup/partial/writing.py", "elif step.present and is_live_lock(step.present):", "elif False:"),
-    "put-deletes-a-lock": Bug("17bc58e0", "folders,locks",
+    "put-deletes-a-lock": Bug("17bc58e0", "folders,locks", "^put.*a lock",
         "client/sync/put.py", "or self._is_lock(path)", ""),
-    "lock-lets-get-delete-everything": Bug("08a3d936", "folders,locks",
+    "lock-lets-get-delete-everything": Bug("08a3d936", "folders,locks", "^get",
         "client/sync/get.py", "ignored = locks if self._transfer.rules.deletes else set()", "ignored = set()"),
-    "election-ignores-lower-versions": Bug("55ec5e67", "copies,locks,costly",
+    "election-ignores-lower-versions": Bug("55ec5e67", "copies,locks,costly", "^hold_election",
         "client/locks/election.py", "self._must_read, self._version = True, 0", "self._must_read = True"),
-    "large-patch-blocks-restore": Bug("fe6b2d57", "backups,past,costly",
+    "large-patch-blocks-restore": Bug("fe6b2d57", "backups,past,costly", "^restore_everything|^back_up",
         "protocol/grammar.py", "bytes_max + self._extra_bytes", "bytes_max"),
 }
 # fmt: on
@@ -104,10 +106,12 @@ def main(names: tuple[str, ...], seconds: int, seed: str, focus: bool) -> None:
         summaries = re.findall(r"(?m)^(seed \d+: .*)\n(.*)", output)
         if not summaries:
             raise click.ClickException(f"the search for {name} didn't run:\n{output}")
-        is_found = len(summaries) > 1  # A failure repeats the summary.
+        summary, complaint = summaries[1] if summaries[1:] else (summaries[0][0], "")  # A failure repeats the summary.
+        is_found = bool(re.search(BUGS[name].complaint, complaint))
         missed += not is_found
-        summary, complaint = summaries[min(1, len(summaries) - 1)]
-        click.echo(f"{'found ' if is_found else 'missed'} {name}: {summary}" + f"\n       {complaint}" * is_found)
+        click.echo(f"{'found ' if is_found else 'missed'} {name}: {summary}")
+        if complaint:
+            click.echo(f"       {complaint}" if is_found else output)
     sys.exit(missed > 0)
 
 

@@ -92,7 +92,7 @@ class World(ExitStack):
         self.here, self.there = self.main, self.other
         """The cluster that users work with, and the other one."""
         self.user = "admin"
-        self.notes: dict[str, Any] = {}
+        self.notes: dict[object, Any] = {}
         """What steps remember for later ones, by subject."""
         self.unchecked: Cluster | None = None
         """The target of a running standby, which changes at any time."""
@@ -103,7 +103,7 @@ class World(ExitStack):
             self._erase()
             clusters.found({self.main: 3, self.other: 1}, self.directory / "admin.token")
         for cluster in (self.main, self.other):
-            cluster.model = Model()
+            cluster.model, cluster.generation = Model(), 0
             if self.is_spoilt:
                 self.make_users(cluster)
             self.admin(cluster).write(self.top, b"")
@@ -268,7 +268,8 @@ class World(ExitStack):
             )
             cluster.mount.ready()
             self.commands_run.add("mount")
-        if f"mounted {cluster.name}" not in self.lines:
+        if cluster.mount not in self.notes:
+            self.notes[cluster.mount] = []  # The files that are open in it.
             self.note("mounted", cluster.name)
         tree = self.model.tree
         wanted = self.listing({name: file for name, file in tree.files.items() if not tree.has_folder(f"{name}/")})
@@ -287,6 +288,11 @@ class World(ExitStack):
 
         cluster.check_processes()
         eventually(shows_them, "the mount shows other files")
+
+    def unmount(self, cluster: Cluster) -> None:
+        if cluster.mount is not None:
+            self.note("unmount", cluster.name)
+            cluster.unmount()
 
     def listing(self, files: dict[str, File]) -> bytes:
         return listing((self.top + name, len(file.content)) for name, file in sorted(files.items()))

@@ -78,6 +78,8 @@ def replace_cluster(world, cluster, *, keeps_authority):
     """Lose a cluster with all of its disks, and make a new one of one server at its first address."""
     assume(not world.unchecked)
     world.is_spoilt = True
+    if cluster.machine(1).address not in cluster.login().servers:
+        world.unmount(cluster)  # It couldn't find the new cluster.
     world.note("replace_cluster", cluster.name, *["--keep-authority"] * keeps_authority)
     world.disconnect()
     cluster.erase()
@@ -88,8 +90,7 @@ def replace_cluster(world, cluster, *, keeps_authority):
         world.note("sleep", 3)
         time.sleep(3)
         cluster.check_processes()
-        cluster.unmount()
-        world.note("unmount", cluster.name)
+        world.unmount(cluster)
 
 
 @step("restore", weight=2, is_costly=True, is_here=(True, False), keeps_authority=(True, True, False))

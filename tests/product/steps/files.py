@@ -73,7 +73,8 @@ def truncate(world, way, name, size):
 
 @step("delete", weight=1.5, way=("fs", *ways_to("delete")), name=NAMES)
 def delete(world, way, name):
-    _change(world, way, "delete", name, new=lambda _: None, needs_file=way != "s3")
+    may_fail = way in {"s3", "mount"} and bool(world.model.quotas)  # They may add a delete marker or an empty folder.
+    _change(world, way, "delete", name, new=lambda _: None, needs_file=way != "s3", may_fail=may_fail)
 
 
 @step("touch", way=("fs", *ways_to("touch")), name=NAMES, seconds=(DAY_SECONDS, 0))

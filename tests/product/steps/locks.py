@@ -7,7 +7,7 @@ from contextlib import suppress
 from threading import Thread
 from typing import NamedTuple
 
-from tests.product.clusters import PATIENCE_SECONDS, Cluster, eventually
+from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
 from tests.product.model import NAMES, File, Intent, have_clash
 from tests.product.steps import step
 from tests.product.ways import DAY_SECONDS, Blocking
@@ -21,7 +21,7 @@ class Holder(NamedTuple):
     """What has the process id in a shell."""
     cluster: Cluster
     generation: int
-    user: str
+    login: Login
     name: str
     version: int
 
@@ -41,7 +41,9 @@ def take_lock(world, name, makes_room):
     world.expect(result, Intent(obstacle=f"{name} exists") if exists else Intent({name: lock}))
     if not result.status:
         version = _version(world, world.here, name)
-        holder = Holder(process, output.name, world.here, world.here.generation, world.user, name, version)
+        holder = Holder(
+            process, output.name, world.here, world.here.generation, world.here.login(world.user), name, version
+        )
         world.notes.setdefault("holders", []).append(holder)
 
 
@@ -59,15 +61,16 @@ def held_locks(world, cluster):
 @step(how=("TERM", "TERM", "HUP", "KILL"))
 def end_lock_holder(world, how):
     assume(world.notes.get("holders"))
-    process, variable, cluster, generation, user, name, version = world.notes["holders"][0]
+    process, variable, cluster, generation, login, name, version = world.notes["holders"][0]
     assume(cluster is not world.unchecked and generation == cluster.generation)
+    assume(cluster.login().servers[0] in login.servers)  # An idle holder hears nothing of new members.
     del world.notes["holders"][0]
     releases = how != "KILL" and version == _version(world, cluster, name)
     world.note(before=f"kill -{how} ${variable}; wait ${variable}")
     process.send_signal(signal.Signals[f"SIG{how}"])
     process.wait(PATIENCE_SECONDS)
     with world.using(cluster):  # Anna may have lost her permission or her token meanwhile.
-        world.expect(Result(0), Intent({name: None} if releases else {}, optional=[name] * (user != "admin")))
+        world.expect(Result(0), Intent({name: None} if releases else {}, optional=[name] * (login.user != "admin")))
 
 
 class OpenFile(NamedTuple):
@@ -81,7 +84,7 @@ class OpenFile(NamedTuple):
 
 
 def _open_files(world) -> list[OpenFile]:
-    return world.notes.setdefault(f"open in {world.here.name}", [])
+    return world.notes.get(world.here.mount, [])
 
 
 def locked_in_mount(world, names):

@@ -103,8 +103,7 @@ def move_machines(world, count):
     moving = main.machines[:count]
     assume(moving[0].address.startswith("127.0.0.1:") and len(main.machines) > 2)
     world.disconnect()
-    main.unmount()
-    world.note("unmount", "main")
+    world.unmount(main)
     for machine in moving:
         send(world, machine, "TERM")
         file = machine.directory / "cluster.json"
@@ -127,7 +126,7 @@ def recover(world, place):
     main = world.main
     assume(len(main.machines) > 2 and not main.left_behind)
     _begin(world)
-    survivor = member(world, place)
+    survivor = world.notes["survivor"] = member(world, place)
     for machine in main.machines:
         send(world, machine, "TERM" if machine is survivor else "KILL")
     main.left_behind = [each for each in main.machines if each is not survivor]
@@ -147,10 +146,11 @@ def recover(world, place):
 def _return_old_servers(world):
     """Start them, and wait until they serve or have ended. Return the addresses of all servers."""
     old = world.main.left_behind
-    assume(old)
+    assume(old and world.notes["survivor"] in world.main.machines)  # Otherwise they can't find their successor.
     mend(world)
     if not world.notes.get("old servers have returned"):
         world.notes["old servers have returned"] = True
+        world.unmount(world.main)  # It knows their addresses, and every later step would fail for that one reason.
         for machine in old:
             start(world, machine)
         eventually(lambda: _serve(old) or _have_stopped(old), "the old servers neither serve nor stop")
@@ -167,10 +167,14 @@ def _have_stopped(machines):
 
 @step(weight=2, is_costly=True, wait=(0, 1))
 def ask_for_health_beside_old_servers(world, wait):
-    everybody = _return_old_servers(world)
-    status = world.fs("--servers", everybody, "health", "--wait", wait, on=world.main).status
-    require(status or not _serve(world.main.left_behind), "it overlooks a second cluster")
-    send(world, survivor := world.main.machines[0], "KILL")
+    everybody, old = _return_old_servers(world), world.main.left_behind
+    survivor = world.notes["survivor"]
+
+    def is_noticed():  # It gives each server only two seconds.
+        return world.fs("--servers", everybody, "health", "--wait", wait, on=world.main).status or not _serve(old)
+
+    eventually(is_noticed, "it overlooks a second cluster")
+    send(world, survivor, "KILL")
     status = world.fs("--servers", world.address_of(survivor), "health", "--wait", wait, on=world.main).status
     require(status, "it calls a cluster healthy whose named server is down")
     mend(world)
