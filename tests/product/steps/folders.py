@@ -128,7 +128,9 @@ def check_get(world, remote, folder, deletes, pattern, *options, may_fail=False)
     may_fail |= not world.model.may(world.user, "read", folder)
     if deletes and world.model.may(world.user, "read", folder):
         extra = included(before.under(folder), folder, pattern).keys() - remote.files.keys()
-        changes |= dict.fromkeys(extra)
+        displaced = [name for name in before.under(folder) if remote.has_folder(f"{name}/") and name in remote.files]
+        changes |= dict.fromkeys([*extra, *displaced])
+        optional += displaced
     may_fail |= have_clash({*before.names(), *remote.names()}, near=folder) or len(optional) == len(data)
     if deletes and not data and not any(each.startswith(folder) for each in remote.markers) and not options:
         intent = Intent(obstacle="the source has no files")

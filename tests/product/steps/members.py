@@ -68,7 +68,6 @@ def remove_member(world, place):
 @step("members replace", is_costly=True, place=PLACES)
 def call_off_replacement(world, place):
     """Announce a server that never starts, and remove it as the manual says."""
-    assume(len(world.main.machines) > 2)
     _begin(world)
     address = world.address_of(_new_machine(world))
     world.manage("members", "replace", member(world, place).server_id, address, on=world.main)
@@ -168,16 +167,13 @@ def _have_stopped(machines):
 @step(weight=2, is_costly=True, wait=(0, 1))
 def ask_for_health_beside_old_servers(world, wait):
     everybody, old = _return_old_servers(world), world.main.left_behind
-    survivor = world.notes["survivor"]
 
     def is_noticed():  # It gives each server only two seconds.
         return world.fs("--servers", everybody, "health", "--wait", wait, on=world.main).status or not _serve(old)
 
     eventually(is_noticed, "it overlooks a second cluster")
-    send(world, survivor, "KILL")
-    status = world.fs("--servers", world.address_of(survivor), "health", "--wait", wait, on=world.main).status
-    require(status, "it calls a cluster healthy whose named server is down")
-    mend(world)
+    status = world.fs("--servers", world.address_of(old[-1]), "health", "--wait", wait, on=world.main).status
+    require(status, "it calls a cluster healthy that has lost a member to recover")
 
 
 @step(is_costly=True, name=NAMES)
