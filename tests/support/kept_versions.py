@@ -16,11 +16,12 @@ def use_kept_versions(client: Client, folder: str) -> None:
         purged = client.append(name, b"tail")
         client.truncate(name, size_bytes - 1)
         client.set_attributes(name, {"mtime": "5"})
-        client.purge(name, version=purged)
         client.rename(name, f"{name}-renamed")
         client.revert(name, first)
         client.copy(name, f"{name}-renamed")
         client.delete(f"{name}-renamed")
+        # While the file is patched, a purge has it rewritten in the background, and that would race with these steps.
+        client.purge(name, version=purged)
 
 
 def kept_versions_in(client: Client, folder: str) -> list[object]:
