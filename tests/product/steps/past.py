@@ -62,15 +62,16 @@ def revert_folder(world, folder, age, pattern):
     changes = dict.fromkeys(now.data_under(folder))
     for name, file in old.under(folder).items():
         if not file.has_lock_mark and not now.has_lock(name):
-            changes[name] = file._replace(expires=name in now.files and now.files[name].expires)
+            changes[name] = file._replace(expires=False)
     changes = included(changes, folder, pattern)
-    locked = locked_in_mount(world, [name for name, file in changes.items() if file != now.files.get(name)])
+    same = {name for name, file in now.files.items() if changes.get(name) == file._replace(expires=False)}
+    locked = locked_in_mount(world, changes.keys() - same)
     may_fail = not model.knows(then) or not old.has_folder(folder) or have_clash(old.names() | now.names(), near=folder)
     may_fail |= bool(locked_in_mount(world, changes))  # Equal content may still be another version.
     result = world.fs("revert", "-r", *excluding(pattern), "--at", world.version_of(then), world.top + folder)
     if locked:
         require(result.status, f"it has succeeded, although a mount has locked {locked}")
-    world.expect(result, Intent({} if locked else changes, may_fail=may_fail, may_exceed_quota=True))
+    world.expect(result, Intent({} if locked else changes, may_fail=may_fail, optional=same, may_exceed_quota=True))
 
 
 @step("versions", name=NAMES)
