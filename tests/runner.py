@@ -39,10 +39,11 @@ STEPS = {
     "tests": "all tests but the slowest ones and the evidence",
     "thorough": "also the slowest tests, with all repetitions and the check of coverage",
     "evidence": "installation, simulation, fault injection, fuzzing and the lab's own tests",
+    "product": "three minutes of random steps on real programs and servers",
     "sample": "a part of the evidence, which depends on the commit",
 }
 COMBINED = {"full": ("lint", "types", "tests"), "all": ("lint", "types", "thorough", "evidence"), "quick": ("lint",)}
-FOLDERS = {name: stage.folder for name, stage in stages.STAGES.items()} | {
+FOLDERS = {name: stage.folder for name, stage in stages.STAGES.items() if name not in STEPS} | {
     "browser": "tests/stage4_cluster/browser",
     "simulation": "tests/stage5_evidence/simulation",
     "lab": "tests/project/lab",
@@ -99,6 +100,9 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         steps.append(Step("pytest: full", pytest("--tier=full")))
     if "thorough" in wanted:
         steps += thorough_steps(options.workers, pytest_options)
+    if "product" in wanted:
+        search = pytest_command(1, "tests/product/test_product.py", *pytest_options)
+        steps.append(Step("pytest: the whole product", search, {"PRODUCT_SECONDS": "180"}))
     if paths := [FOLDERS.get(each, each) for each in options.what if each not in STEPS]:
         steps.append(Step("pytest", pytest(*paths)))
     if "evidence" in wanted or "sample" in wanted:
