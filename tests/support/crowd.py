@@ -10,6 +10,7 @@ import sys
 
 import trio
 
+from fileserver.host.tls_acceptor import HANDSHAKE_SECONDS
 from raftnode.network.tls.certificates import client_context
 from raftnode.network.tls.files import TlsFiles
 from tests.support.line_client import NOT_FOUND, connected
@@ -22,6 +23,16 @@ async def main(port: int, count: int, ca: str) -> None:
     everybody = trio.Event()
 
     async def come() -> None:
+        while True:
+            started_at = trio.current_time()
+            try:
+                return await ask_and_stay()
+            except trio.BrokenResourceError:
+                # On a busy machine, this process can be too slow for the server's limit on a handshake.
+                if trio.current_time() - started_at < HANDSHAKE_SECONDS:
+                    raise
+
+    async def ask_and_stay() -> None:
         nonlocal answered
         async with connected(port, tls=context) as client:
             assert await client.ask(b"stat x\r\n") == NOT_FOUND
