@@ -25,6 +25,6 @@ def standalone_server() -> Iterator[Address]:
                 break
         yield address
         process.send_signal(signal.SIGTERM)
-        assert "event=stopping " in process.stderr.readline()
+        assert any("event=stopping " in line for line in process.stderr)  # A busy machine causes other lines.
         process.send_signal(signal.SIGTERM)
         assert process.wait(timeout=20) == 0
