@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import resource
 from functools import partial
 from pathlib import Path
@@ -336,7 +337,7 @@ async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, mo
         pass
     for refused in (b"write x 1\r\n2\r\n", b"append x 1\r\n2\r\n", b"cas x 1 1\r\n2\r\n"):
         assert (await client.ask(refused)).startswith(b"ERR_INTERNAL not applied: this server's memory is nearly full")
-    assert await client.ask(b"read x\r\n") == b"CONTENTS 1 1 100\r\n1\r\n"
+    assert re.fullmatch(rb"CONTENTS 1 1 (100|[1-9]\d)\r\n1\r\n", await client.ask(b"read x\r\n"))  # Real time passes.
     assert await client.ask(b"touch x 50\r\n") == b"OK 1\r\n"
     for change, outcome in (b"touch x 50", b"OK 1\r\n"), (b"write x 1\r\n2", b"ERR_INTERNAL not applied"):
         for request in b"begin", b"check x 1", change:  # Locks are renewed in a transaction.
