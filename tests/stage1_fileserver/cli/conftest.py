@@ -13,9 +13,9 @@ from tests.support.programs import Run, invoke
 from tests.support.standalone import standalone_server
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def alone() -> Iterator[Address]:
-    """A standalone server."""
+    """A standalone server for one test, so that no test sees what another has left."""
     with standalone_server() as address:
         yield address
 

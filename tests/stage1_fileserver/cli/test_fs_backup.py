@@ -21,7 +21,7 @@ from tests.support.standalone import standalone_server
 LARGE = os.urandom(3 * 2**20)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def other() -> Iterator[Address]:
     """The server to copy to."""
     with standalone_server() as address:
@@ -48,9 +48,10 @@ def test_a_prefix_that_matches_nothing_gets_a_warning(fs: Run, other: Address) -
     assert b"no file's name begins with /copy/" in fs("copy", "--to", str(other), "/copy/").stderr
 
 
+@pytest.mark.usefixtures("skipped_pauses")
 def test_a_copy_to_nowhere(fs: Run) -> None:
     fs("write", "copy/x", "x")
-    done = fs("--timeout", "0.1", "copy", "--to", "127.0.0.1:1")
+    done = fs("--timeout", "30", "copy", "--to", "127.0.0.1:1")
     assert (done.returncode, one_line(done)) == (4, "--to: no server answers at 127.0.0.1:1 (Connection refused)")
     assert fs("copy", "--to", "").returncode == 2
 

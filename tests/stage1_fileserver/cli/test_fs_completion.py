@@ -28,7 +28,7 @@ echo ' was run'
 """Completes as ``bin/fs`` does, but only prints other commands, without the first option."""
 
 
-@pytest.fixture(scope="module", autouse=True)
+@pytest.fixture(autouse=True)
 def files(alone):
     with Client([alone]) as client:
         for name in "docs/it's $a:b,c", "docs/sub/x", "my file", "other", "x/!a!b!", "y/'q\"":

@@ -25,7 +25,7 @@ FILES = 1200
 """More than go into one batch."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def backup(alone: Address, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A backup of many files."""
     with Client([alone]) as client:

@@ -24,7 +24,7 @@ from tests.support.s3_clients import s3_client
 from tests.support.without_raft import Server, server_without_raft
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def site() -> Iterator[tuple[Server, dict[str, str]]]:
     """A server and its secrets."""
     with server_without_raft() as server, Client(server.servers, auth=server.operator, timeout_seconds=60) as client:

@@ -101,7 +101,7 @@ def test_a_restored_cluster_is_as_protected_as_before(fs: Run, fs_as: Run, root:
     assert b" bytes), 1 user, 1 quota at version " in done.stdout
     with standalone_server() as new:
         done = invoke("fs", "--servers", str(new), "restore", tmp_path / "backup")
-        assert b" files, 1 user, 1 quota restored, as they were at version " in done.stdout
+        assert b"1 file, 1 user, 1 quota restored, as they were at version " in done.stdout
         assert invoke("fs", "--servers", str(new), "read", "secret").returncode == 2
         assert invoke("fs", "--servers", str(new), "--user", "root", "read", "secret").stdout == b"1"
         assert invoke("fs", "--servers", str(new), "--user", "root", "quota").stdout == b"logs/ 0 0 0 1\n"

@@ -67,11 +67,12 @@ def s3(server, files):
         yield client
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def anna(server, files):
     files.users.add("anna", write=["annas/"])
     with closing(s3_client(server, "anna", files.users.new_key("anna"))) as client:
         yield client
+    files.users.remove("anna")
 
 
 @pytest.fixture

@@ -347,14 +347,18 @@ def test_a_bucket_exists_while_only_its_versions_are_left(server, s3, bucket):
     assert error_of(bucket.add, "k") == "NoSuchBucket"
 
 
-def test_only_an_admin_changes_settings_or_removes_versions(server, bucket):
-    """This comes last, since it adds users."""
-    version = bucket.add("k", b"one")
+@pytest.fixture
+def users(server):
     with Client(server.servers, auth=server.operator) as files:
-        files.users.add("root", admin=[""])
-        files.users.add("anna", write=[f"{bucket.name}/"])
-        key = files.users.new_key("anna")
-    with closing(s3_client(server, "anna", key)) as s3:
+        yield files.users
+        files.users.remove_all()
+
+
+def test_only_an_admin_changes_settings_or_removes_versions(server, bucket, users):
+    version = bucket.add("k", b"one")
+    users.add("root", admin=[""])
+    users.add("anna", write=[f"{bucket.name}/"])
+    with closing(s3_client(server, "anna", users.new_key("anna"))) as s3:
         writer = Versioned(s3, bucket.name)
         assert writer.delete_object(Key="k")["DeleteMarker"]
         assert error_of(writer.set_status, "Suspended") == "AccessDenied"
