@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.full
+
 ROOT = Path(__file__).resolve().parents[2]
 LAYERS = ("statemachine", "raftnode", "fileserver")
 """Each may import itself and those before it."""
@@ -158,7 +160,6 @@ def findings(package: str, is_allowed: object) -> list[str]:
     ]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("package", LAYERS)
 def test_no_import_points_back(package: str) -> None:
     later = {*LAYERS[LAYERS.index(package) + 1 :], "tests", "bin"}

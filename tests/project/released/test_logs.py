@@ -34,7 +34,7 @@ def changes_in(store, first_version):
     return [each._replace(content=None) for each in store.history.changes(first_version, store.version + 1)]
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [*(pytest.param(it, marks=pytest.mark.full) for it in RELEASES[:-1]), RELEASES[-1]])
 def test_a_released_log_has_the_same_results(release):
     for log in logs_of(release):
         store = new_store(cluster_version=log["steps"][0][0])
@@ -51,6 +51,7 @@ def test_a_released_log_has_the_same_results(release):
         assert changes_in(store, first_version) == changes_in(saved, first_version), ADVICE
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("version", range(1, SUPPORTED_VERSION))
 def test_every_command_succeeds_in_the_logs(version):
     succeeded = {

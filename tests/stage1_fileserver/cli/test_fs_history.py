@@ -18,6 +18,8 @@ from tests.support.processes import Process
 from tests.support.programs import Run, on_terminal, one_line
 from tests.support.scripted_server import in_thread
 
+pytestmark = pytest.mark.full
+
 
 def write(fs: Run, name: str, content: str) -> str:
     """Write a file and return its version."""

@@ -12,6 +12,8 @@ from tests.stage1_fileserver.cli.test_fs_folders import client, fill, lines, obj
 from tests.support.programs import on_terminal, one_line
 from tests.support.programs import typed as at_keyboard
 
+pytestmark = pytest.mark.full
+
 # The tests use the imported fixture.
 # ruff: noqa: F811
 
@@ -45,7 +47,6 @@ SHOWN = {
 }
 
 
-@pytest.mark.full
 def test_a_terminal_shows_paths_that_every_command_finds(fs, client, screen):
     for path in SHOWN:
         client.write(name_of(f"t/{path}"), path)

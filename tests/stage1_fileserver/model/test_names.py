@@ -13,6 +13,8 @@ from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_forbidden, is_too_long, name_of, path_of, path_ranges, stem_of, stored_name
 from tests.support.effort import examples
 
+pytestmark = pytest.mark.full
+
 ALLOWED = [*"%%%/aé!0258AC", "25", "20", "%25", "%20", "%0a", "%7F", "%C2", "%85", "%A0", "%A1", "%E2%80", "%E3%80%80"]
 FORBIDDEN = [*" \0\n\x7f\x85\xa0\u1680\u2028\u205f\u3000"]
 names = st.lists(st.sampled_from(ALLOWED), max_size=8).map("".join).map(str.encode)
@@ -27,7 +29,6 @@ def test_only_an_ambiguous_percent_sign_is_escaped(path: bytes, name: bytes) -> 
     assert (name_of(path), path_of(name)) == (name, path)
 
 
-@pytest.mark.full
 @given(paths)
 @settings(max_examples=examples(500))
 def test_a_path_survives_escaping(path: bytes) -> None:

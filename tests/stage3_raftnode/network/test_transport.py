@@ -18,6 +18,8 @@ from raftnode.network.transport import Transport
 from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX
 from tests.stage3_raftnode.network.transports import Member, memory_members, receive, start
 
+pytestmark = pytest.mark.full
+
 
 def warnings(log: pytest.LogCaptureFixture) -> list[str]:
     return [f"{line.getMessage()}: {line.why}" for line in log.records]
@@ -243,7 +245,6 @@ async def test_waiting_for_room_ends_when_the_connection_breaks(autojump_clock: 
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("identity", "why"),
     [
@@ -291,7 +292,6 @@ async def test_servers_of_two_releases_use_the_highest_common_version(autojump_c
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.full
 async def test_servers_of_another_cluster_are_disconnected(
     autojump_clock: MockClock,
 ) -> None:
@@ -570,7 +570,6 @@ async def test_a_server_that_is_refused_for_its_version_is_not_told_that_it_was_
     assert (removed_by, members[1].transport.not_member_for) == ([], set())
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("has_moved", [False, True], ids=["cloned", "moved"])
 async def test_a_server_that_runs_twice_is_reported(has_moved: bool, autojump_clock: MockClock) -> None:
     def at(host: str) -> dict[str, Hello]:

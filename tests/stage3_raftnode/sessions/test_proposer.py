@@ -19,6 +19,8 @@ from statemachine.interface.configuration import Configuration
 from tests.stage3_raftnode.sessions.proposing import NONCE, Server
 from tests.support.effort import examples
 
+pytestmark = pytest.mark.full
+
 
 def leader() -> Server:
     """One that leads and has its session."""

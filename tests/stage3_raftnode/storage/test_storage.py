@@ -30,6 +30,8 @@ from tests.stage3_raftnode.storage.storage_tools import (
     take_snapshot,
 )
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture(params=["real", "simulated"])
 def place(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[OsFileSystem | SimulatedDisk, Path]:
@@ -189,7 +191,6 @@ def test_without_a_prepared_segment_the_current_one_grows(place: Place) -> None:
     assert recovered.torn is None
 
 
-@pytest.mark.full
 def test_a_save_of_more_buffers_than_one_call_accepts(place: Place) -> None:
     entries = tuple(bytes([number % 256]) * 65_536 for number in range(1_100))
     with opened(*place) as (storage, _):
@@ -462,7 +463,6 @@ def test_a_closed_storage_saves_nothing(place: Place) -> None:
     assert not storage.needs_next
 
 
-@pytest.mark.full
 def test_saves_go_on_while_the_next_segment_is_prepared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A thread prepares segments all the time, so that one may become ready at any moment of a save."""
     small_segments(monkeypatch, 4096)

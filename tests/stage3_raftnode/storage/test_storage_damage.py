@@ -37,7 +37,7 @@ from tests.stage3_raftnode.storage.storage_tools import (
     take_snapshot,
 )
 
-pytestmark = pytest.mark.covered
+pytestmark = [pytest.mark.full, pytest.mark.covered]
 
 SAVES = (
     (HardState(1, 2), stretch(1, 1, b"first")),
@@ -93,7 +93,6 @@ def refuse(path: Path) -> LogCorrupt:
     return caught.value
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("state", ["closed", "killed"])
 def test_any_flipped_byte(state: str, request: pytest.FixtureRequest) -> None:
     """A log is corrupt if its header or any frame but the last one is damaged. A damaged last frame is torn."""
@@ -116,7 +115,6 @@ def test_any_flipped_byte(state: str, request: pytest.FixtureRequest) -> None:
             assert OFFSETS[-1] - OFFSETS[-2] - 8 < recovered.torn.size_bytes <= OFFSETS[-1] - OFFSETS[-2]
 
 
-@pytest.mark.full
 def test_a_log_truncated_at_any_offset(closed: Path) -> None:
     good = closed.read_bytes()
     for size in range(len(good) + 1):

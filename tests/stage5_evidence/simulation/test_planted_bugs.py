@@ -17,20 +17,18 @@ FOUND_BY = ("Violation", "InvariantViolation", "Spinning", "AssertionError", "Va
 """Broken promises, and the product's own checks. Any other exception may come from the planted code itself."""
 FOUND_AT_ONCE = """
 batch-applied-twice blob-acknowledged-unflushed blob-directory-not-flushed blob-renamed-unflushed
-blobs-lost-in-recovery blocks-not-checked change-proposed-twice changes-are-not-fenced checksum-outlives-content
-client-table-too-large clock-runs-twice-as-fast compare-believes-any-digest credential-lost-in-the-log
-date-from-own-clock due-versions-stay earlier-entries-acknowledged early-blob-released entry-skipped event-lost
-event-of-another-file event-repeated expired-file-not-kept expiry-by-local-clock expiry-forgotten
-failed-flush-ignored failed-sign-in-changes-user fast-path-ignores-permissions fast-path-keeps-nothing
-flush-forgotten freed-blobs-kept half-a-transaction heartbeats-lost history-missing-in-snapshots
-large-content-displaces-small large-content-forgotten-early latest-change-missing-in-logs
+change-proposed-twice changes-are-not-fenced checksum-outlives-content client-table-too-large
+clock-runs-twice-as-fast compare-believes-any-digest credential-lost-in-the-log date-from-own-clock
+due-versions-stay earlier-entries-acknowledged early-blob-released entry-skipped expired-file-not-kept
+expiry-by-local-clock expiry-forgotten failed-flush-ignored failed-sign-in-changes-user
+fast-path-ignores-permissions fast-path-keeps-nothing flush-forgotten freed-blobs-kept half-a-transaction
+heartbeats-lost large-content-displaces-small large-content-forgotten-early latest-change-missing-in-logs
 long-prefix-reaches-the-log members-changed-too-early members-changed-without-joint-consensus
 members-used-when-committed old-files-kept past-shows-half-a-transaction present-file-for-earlier-version
-promise-outlasts-its-upload proposal-names-only-its-last-blob proposals-lost queue-sorted-by-name
-regains-lock-that-was-taken rename-all-one-by-one replaced-details-lost reply-lost reply-sent-twice
-reply-to-another-client restore-forgets-gaps results-mixed-up save-fills-the-gaps scrubber-idle
-snapshot-before-sealed-files snapshot-ignored unanswered-fetch-excused unknown-batch-skipped unsaved-blob-evicted
-upload-window-leaks version-given-twice vote-for-everybody watch-continues-too-late watch-resumes-at-the-present
+promise-outlasts-its-upload proposal-names-only-its-last-blob proposals-lost regains-lock-that-was-taken
+rename-all-one-by-one replaced-details-lost reply-lost reply-sent-twice reply-to-another-client restore-forgets-gaps
+results-mixed-up save-fills-the-gaps snapshot-before-sealed-files unknown-batch-skipped unsaved-blob-evicted
+upload-window-leaks version-given-twice watch-continues-too-late watch-resumes-at-the-present
 """.split()  # noqa: SIM905 - a list would have a line for each name
 """The bugs whose `short_run` finds them for the least processor time. ``bin/test`` has those runs."""
 CONDITIONS = {str(conditions_of(BUGS[name])): name for name in (*BUGS, *FOUND_AT_ONCE)}.values()

@@ -28,6 +28,8 @@ from fileserver.server.alone import serve_alone
 from tests.support.mounts import until
 from tests.support.scripted_server import Script, in_thread, scripted
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 async def client(nursery: trio.Nursery) -> AsyncIterator[Client]:

@@ -18,6 +18,8 @@ from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, SEND_BYTES
 from fileserver.server.service.scheduler import BUDGET_MAX, BUDGET_MIN, CHANGE_COST, QUERY_COST
 from tests.support.fake_backend import Client, Server
 
+pytestmark = pytest.mark.full
+
 OVERLOAD = Busy(Reason.OVERLOADED, retry_seconds=2)
 NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
 
