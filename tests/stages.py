@@ -29,7 +29,7 @@ STAGES = {
 """In the order in which they run."""
 _COMMANDS = {
     tiers.QUICK: "bin/test         the most valuable tests of every stage, in three minutes",
-    tiers.FULL: "bin/test full    lint, types and all tests but the slowest, in about 12 minutes",
+    tiers.FULL: "bin/test full    lint, types and all tests but the slowest, in about 15 minutes",
     tiers.EVIDENCE: "bin/test all     also the slowest tests, coverage and all the evidence; before a release",
 }
 
