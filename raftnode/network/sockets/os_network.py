@@ -10,6 +10,7 @@ import math
 import os
 import socket
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias
 
@@ -34,10 +35,11 @@ PROBES = 3
 """How many probes of an idle connection must get lost in a row before it breaks."""
 PROBE_INTERVAL_SECONDS = 2
 ATTEMPT_SECONDS = 1
-"""How long to try one address of a host before the next."""
+"""How long to try one address of a host before the next, or a lookup before the previous answer."""
 _BACKLOG = 128
 _READY_MAX = 1024
 """Most links to report at once; the others follow."""
+_answers: Final[dict[Address, Sequence[tuple[Any, ...]]]] = {}
 
 
 class TcpLink:
@@ -211,14 +213,25 @@ class TcpPoller:
         self._poller.close()
 
 
-async def _look_up(address: Address) -> list[tuple[Any, ...]]:
-    """Return what ``getaddrinfo`` says about the host, in the system's order of preference."""
+async def _look_up(address: Address) -> Sequence[tuple[Any, ...]]:
+    """Return what ``getaddrinfo`` says about the host, or said last time if the name server is slow.
+
+    While the first name server is silent, a lookup takes longer than a peer has to connect. So it goes on after the
+    caller has given up, and the next attempt uses its answer.
+    """
+
+    def ask() -> None:
+        _answers[address] = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
+
     try:
-        return [*await trio.socket.getaddrinfo(*address, type=socket.SOCK_STREAM)]
+        with suppress(socket.gaierror):  # An IP address needs no thread.
+            return socket.getaddrinfo(*address, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        with trio.move_on_after(ATTEMPT_SECONDS if address in _answers else math.inf):
+            # Abandoned lookups mustn't use up the default limiter, which the disk needs.
+            await run_in_thread(ask, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
     except UnicodeError as why:
         raise OSError(f"{address.host!r} is not a valid host name") from why
-    except RuntimeError as why:  # Trio looks up names in a thread.
-        raise OSError(f"{address.host!r} can't be looked up: {why}") from why
+    return _answers[address]
 
 
 async def _connect(family: int, kind: int, protocol: int, where: tuple[Any, ...]) -> socket.socket:

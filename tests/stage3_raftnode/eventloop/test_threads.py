@@ -1,5 +1,6 @@
 """Blocking calls while the system refuses to start threads."""
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -41,10 +42,11 @@ async def test_a_call_that_fails_by_itself_is_not_repeated() -> None:
         await run_in_thread(fail)
 
 
-@pytest.mark.usefixtures("refusals")
-async def test_a_peer_whose_name_cannot_be_looked_up_is_only_unreachable() -> None:
-    with pytest.raises(OSError, match="can't start new thread"):
-        await OsNetwork().dial(Address("localhost", 1))
+async def test_only_the_lookup_of_a_name_waits_for_a_thread(refusals: list[RuntimeError]) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        for host, refusals_left in (("127.0.0.1", 2), ("localhost", 0)):
+            (await OsNetwork().dial(Address(host, server.getsockname()[1]))).close()
+            assert len(refusals) == refusals_left
 
 
 def test_a_server_starts_threads_in_no_other_way() -> None:

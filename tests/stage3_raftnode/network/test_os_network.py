@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import errno
 import os
+import queue
 import socket
+import threading
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -137,20 +139,88 @@ async def test_dialling_an_unreachable_address_is_an_error() -> None:
         await OsNetwork().dial(Address("x" * 100 + ".example", 80))
 
 
-async def test_an_address_that_does_not_answer_does_not_hide_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
+class NameServer:
+    """Stand in for the resolver. The lookup of a name waits for the next of the answers."""
+
+    def __init__(self):
+        self.answers = queue.Queue()
+        self.waiting = 0
+        self.was_asked = threading.Event()
+        self._look_up = socket.getaddrinfo
+
+    def look_up(self, host, *rest, **options):
+        if options.get("flags") == socket.AI_NUMERICHOST or not host.endswith(".test"):
+            return self._look_up(host, *rest, **options)
+        self.waiting += 1
+        self.was_asked.set()
+        answer = self.answers.get()
+        self.waiting -= 1
+        if isinstance(answer, OSError):
+            raise answer
+        return answer
+
+    def point_to(self, listener):
+        self.answers.put(self._look_up(*listener.getsockname(), type=socket.SOCK_STREAM))
+
+
+@pytest.fixture
+def name_server(monkeypatch):
+    server = NameServer()
+    monkeypatch.setattr(socket, "getaddrinfo", server.look_up)
     monkeypatch.setattr(os_network, "ATTEMPT_SECONDS", 0.1)
+    yield server
+    for _ in range(server.waiting):
+        server.answers.put(OSError("the test has ended"))
+
+
+async def reached_by(name):
+    link = await OsNetwork().dial(Address(name, 80))
+    link.close()
+    return link.remote
+
+
+async def test_an_answer_that_comes_too_late_serves_the_next_attempt(name_server):
+    with socket.create_server(("127.0.0.2", 0)) as server:
+        async with trio.open_nursery() as attempt:
+            attempt.start_soon(reached_by, "late.test")
+            await trio.to_thread.run_sync(name_server.was_asked.wait)
+            attempt.cancel_scope.cancel()
+        name_server.point_to(server)
+        reached = None
+        while reached is None:  # As a server does. No later lookup is answered.
+            with trio.move_on_after(0.5):
+                reached = await reached_by("late.test")
+        assert reached == "127.0.0.2"
+
+
+async def test_a_name_server_that_answers_is_believed(name_server, monkeypatch):
+    monkeypatch.setattr(os_network, "ATTEMPT_SECONDS", 60)
+    for host in ("127.0.0.2", "127.0.0.3"):
+        with socket.create_server((host, 0)) as server:
+            name_server.point_to(server)
+            assert await reached_by("moving.test") == host
+    name_server.answers.put(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
+    with pytest.raises(OSError, match="not known"):
+        await reached_by("moving.test")
+
+
+async def test_lookups_that_hang_leave_threads_for_the_disk(name_server):
+    trio.to_thread.current_default_thread_limiter().total_tokens = 1
+    with socket.create_server(("127.0.0.2", 0)) as server:
+        name_server.point_to(server)
+        assert [await reached_by("silent.test") for _ in range(3)] == ["127.0.0.2"] * 3
+    assert await trio.to_thread.run_sync(abs, -1) == 1
+
+
+async def test_an_address_that_does_not_answer_does_not_hide_the_next_one(name_server) -> None:
     kind = (socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     with (
         socket.create_server(("127.0.0.1", 0), backlog=0) as silent,
         socket.create_connection(silent.getsockname()),  # Further clients get no answer.
         socket.create_server(("127.0.0.2", 0)) as server,
     ):
-
-        async def look_up(*_: object, **__: object) -> list[tuple[object, ...]]:
-            return [(*kind, "", each.getsockname()) for each in (silent, server)]
-
-        monkeypatch.setattr(trio.socket, "getaddrinfo", look_up)
-        link = await OsNetwork().dial(Address("name", 80))
+        name_server.answers.put([(*kind, "", each.getsockname()) for each in (silent, server)])
+        link = await OsNetwork().dial(Address("two-addresses.test", 80))
         assert isinstance(link, os_network.TcpLink)
         assert link.remote == "127.0.0.2"
         link.close()
