@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from http import HTTPStatus
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 from fileserver.client.errors import BadRequestError, ClientError, NotAppliedError
 from fileserver.client.selection.clashes import ClashError
@@ -15,16 +15,6 @@ from fileserver.host.http import event_streams
 from fileserver.host.http.errors import MEDIA_TYPE, Problem
 from fileserver.model import errors
 
-_Refusal: TypeAlias = (
-    errors.NotFound
-    | errors.WrongVersion
-    | errors.Gone
-    | errors.Invalid
-    | errors.Denied
-    | errors.Busy
-    | errors.Redirect
-    | errors.WatchTooSlow
-)
 _log: Final = logging.getLogger(__name__)
 _RETRY: Final = {"Retry-After": "1"}
 _PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
@@ -68,10 +58,8 @@ def _problem_for(exception: Exception) -> Problem:
     match exception:
         case Problem():
             return exception
-        case ClientError(error=error) if error is not None and not isinstance(
-            error, errors.NotApplied | errors.OutcomeUnknown
-        ):
-            return _problem_of(error)
+        case ClientError(error=error) if error is not None and (problem := _problem_of(error)):
+            return problem
         case ClashError():
             return Problem(HTTPStatus.CONFLICT, str(exception))
         case BadRequestError():
@@ -85,9 +73,11 @@ def _problem_for(exception: Exception) -> Problem:
     return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, errors.Reason.BUG.text())
 
 
-def _problem_of(error: _Refusal) -> Problem:
-    """Return what the refusal of a server means in HTTP."""
+def _problem_of(error: errors.Error) -> Problem | None:
+    """Return what the refusal of a server means in HTTP; None if the error is no refusal."""
     match error:
+        case errors.NotApplied() | errors.OutcomeUnknown():
+            return None
         case errors.NotFound():
             return Problem(HTTPStatus.NOT_FOUND, "there is no such file or version")
         case errors.WrongVersion(version):
