@@ -36,13 +36,13 @@ async def set_value(request: Request, upstream: Upstream, size_max: int) -> Resp
     if len(given["val"]) > size_max:  # The server would close the connection, which other requests share.
         raise Problem(HTTPStatus.BAD_REQUEST, Reason.CONTENT_TOO_LARGE.text(size_max))
     upstream.author = author(request)
-    before = await look(request, upstream, name)
-    attributes = attribute_headers.after_replacing(name, before.attributes, (), request.headers)
-    if before.required is None:
+    old, required = await look(request, upstream, name)
+    attributes = attribute_headers.after_replacing(name, old.attributes, (), request.headers)
+    if required is None:
         await upstream.change(Write(name, given["val"], 0, attributes))
     else:
         with existing_file():
-            await upstream.change(Cas(name, given["val"], before.required, 0, attributes))
+            await upstream.change(Cas(name, given["val"], required, 0, attributes))
     return Response(HTTPStatus.OK, {**_HEADERS}, b"set value")
 
 

@@ -24,11 +24,13 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
-from fileserver.model.files import VERSION_MAX, Attributes
+from fileserver.model.files import VERSION_MAX, Attributes, File
 from fileserver.model.keeping.kept import At
 from fileserver.model.queries import Info, ReadRange
 
 _PDF: Final = "application/pdf"
+_MISSING: Final = File(0, 0, 0, b"")
+"""Stands for a file that doesn't exist."""
 _REPLACED: Final = (GoneError, NoSuchFileError, DeniedError)
 """What a read of a version raises if that has just been replaced. A public one is private from then on."""
 
@@ -134,27 +136,16 @@ async def _read_conditionally(
     return response
 
 
-@attrs.frozen(slots=True)
-class Before:
-    """A file before it is changed."""
-
-    version: int | None
-    """None if it doesn't exist."""
-    size: int
-    required: int | None
-    """Which version the change has to find; see `required_version`."""
-    attributes: Attributes = ()
-
-
-async def look(request: Request, upstream: Upstream, name: bytes, *, may_create: bool = True) -> Before:
-    """Look at a file that is to be changed. Raises Problem if the request's conditions aren't met."""
+async def look(
+    request: Request, upstream: Upstream, name: bytes, *, may_create: bool = True
+) -> tuple[File, int | None]:
+    """Return a file that is to be changed, and its `required_version`. Raises Problem if a condition isn't met."""
     conditions = conditions_in(request.headers)
     if (details := await (upstream.lookup(name) if may_create else upstream.ask(Info(name), Details))) is None:
-        return Before(None, 0, required_version(conditions, None))
+        return _MISSING, required_version(conditions, None)
     if conditions.has_dates:
         conditions = attrs.evolve(conditions, renamed_us=details.file.renamed_us)
-    file = details.file
-    return Before(file.version, file.size, required_version(conditions, file), file.attributes)
+    return details.file, required_version(conditions, details.file)
 
 
 def _changed(reply: Reply, *, existed: bool) -> Response:
@@ -168,13 +159,13 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
     upstream.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
     attribute_headers.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
-    before = await look(request, upstream, name)
-    attributes = attribute_headers.after_replacing(name, before.attributes, attributes, request.headers)
+    old, required = await look(request, upstream, name)
+    attributes = attribute_headers.after_replacing(name, old.attributes, attributes, request.headers)
     body = await bodies.receive(request, size_max)
-    exists = before.version is not None
-    if before.required is not None:
+    exists = old is not _MISSING
+    if required is not None:
         with existing_file():
-            command = Cas(name, body.content, before.required, seconds, attributes)
+            command = Cas(name, body.content, required, seconds, attributes)
             return _changed(await body.send(upstream, [command]), existed=exists)
     if body.rest is not None:
         return _changed(await body.send(upstream, [Write(name, b"", seconds, attributes)]), existed=exists)
@@ -195,10 +186,10 @@ async def append(request: Request, upstream: Upstream, size_max: int) -> Respons
         raise Problem(HTTPStatus.BAD_REQUEST, "POST needs ?append after the name; use PUT to write a whole file")
     seconds = expires_in(request, given)
     upstream.author = author(request)
-    before = await look(request, upstream, name)
-    body = await bodies.receive(request, size_max, before.size)
+    old, required = await look(request, upstream, name)
+    body = await bodies.receive(request, size_max, old.size)
     command = Append(name, body.content, size_max, KEEP_EXPTIME if seconds is None else seconds)
-    return _changed(await _conditionally(upstream, before.required, command, body), existed=before.version is not None)
+    return _changed(await _conditionally(upstream, required, command, body), existed=old is not _MISSING)
 
 
 async def touch(request: Request, upstream: Upstream) -> Response:
@@ -208,9 +199,9 @@ async def touch(request: Request, upstream: Upstream) -> Response:
     if seconds is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
     refuse_body(request, "PATCH changes only when a file expires; use PUT or POST for content")
-    before = await look(request, upstream, name, may_create=False)
-    await _conditionally(upstream, before.required, Touch(name, seconds), bodies.Body())
-    return Response(HTTPStatus.OK, {"ETag": f'"{before.version}"'})
+    file, required = await look(request, upstream, name, may_create=False)
+    await _conditionally(upstream, required, Touch(name, seconds), bodies.Body())
+    return Response(HTTPStatus.OK, {"ETag": f'"{file.version}"'})
 
 
 async def _conditionally(upstream: Upstream, required: int | None, command: Append | Touch, body: bodies.Body) -> Reply:
@@ -240,8 +231,8 @@ async def delete(request: Request, upstream: Upstream) -> Response:
 async def delete_file(request: Request, upstream: Upstream, name: bytes) -> Attributes:
     """Delete a file if the request's conditions are met. If there are any, return the attributes that it had."""
     upstream.author = author(request)
-    before = Before(None, 0, None)
+    old, required = _MISSING, None
     if has_conditions(request.headers):
-        before = await look(request, upstream, name, may_create=False)
-    await upstream.change(Delete(name, ANY_VERSION if before.required is None else before.required))
-    return before.attributes
+        old, required = await look(request, upstream, name, may_create=False)
+    await upstream.change(Delete(name, ANY_VERSION if required is None else required))
+    return old.attributes

@@ -50,7 +50,7 @@ async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy
     """Look at both files, and execute the command in a transaction that checks what was seen."""
     overwrites = may_overwrite(request)
     while True:
-        required = (await look(request, upstream, command.name, may_create=False)).required
+        _, required = await look(request, upstream, command.name, may_create=False)
         existed = await upstream.lookup(command.target) is not None
         if existed and not overwrites:
             raise Problem(HTTPStatus.PRECONDITION_FAILED, "the destination exists, and Overwrite is F")

@@ -91,7 +91,7 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
     refuse_body(request, "a revert takes no content; use PUT /files/<path> to write a file")
     upstream.author = author(request)
-    required = (await look(request, upstream, name)).required if has_conditions(request.headers) else None
+    _, required = await look(request, upstream, name) if has_conditions(request.headers) else (None, None)
     try:
         reverted = await revert_version(upstream, name, version, required)
     except (NoSuchFileError, GoneError):
