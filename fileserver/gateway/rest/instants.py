@@ -77,12 +77,8 @@ class Past:
     _name: Name
     _is_prefix: bool = True
 
-    async def instant(self, given: Mapping[str, bytes]) -> Instant:
-        """Return the instant that the parameter ``at`` stands for."""
-        return (await self.find(given, partly=False)).instant
-
     async def find(self, given: Mapping[str, bytes], *, partly: bool) -> FoundInstant:
-        """Like `instant`. With ``partly``, unknown files are in the result instead of causing an error."""
+        """Find the instant that ``at`` stands for. With ``partly``, unknown files are in the result, not an error."""
         text = given.get("at", b"")
         is_date = not text.isdigit()
         when = _date_us(text) if is_date else number(given, "at") or 0

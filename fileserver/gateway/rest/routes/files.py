@@ -55,7 +55,7 @@ async def _read_at(request: Request, upstream: Upstream, name: bytes, given: Map
     """Read the version that a file had at an instant."""
     conditions_in(request.headers)  # A malformed header is reported even if the state isn't known.
     past, wanted = instants.Past(upstream, name, is_prefix=False), number(given, "version")
-    instant = await past.instant(given)
+    instant = (await past.find(given, partly=False)).instant
     headers = instants.headers_for(instant)
     async with past.explaining():
         try:

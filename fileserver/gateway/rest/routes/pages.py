@@ -13,8 +13,6 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import Any, Final
 
-import attrs
-
 from fileserver.client.session import Session
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_channel import open_channel
@@ -79,25 +77,22 @@ class PageFiles:
         return Response(HTTPStatus.OK, headers, self._files[path], policy)
 
 
-@attrs.define(eq=False)
 class ClusterStates:
     """Asks all servers for their status. Requests that come meanwhile share the answer."""
 
-    _config: ClusterConfig
-    _server_id: int
-    _own: Upstreams
-    _tls: SSLContext | None
-    _members: list[dict[str, Any]] = attrs.field(factory=list, init=False)
-    """The members in this server's latest status."""
-    _sessions: dict[str, Session] = attrs.field(factory=dict, init=False)
-    """The sessions with the other servers, by address."""
-    _question: asyncio.Task[list[dict[str, Any]]] | None = attrs.field(default=None, init=False)
-
-    def __attrs_post_init__(self) -> None:
-        self._members = [
+    def __init__(self, config: ClusterConfig, server_id: int, own: Upstreams, tls: SSLContext | None) -> None:
+        self._config: Final = config
+        self._server_id: Final = server_id
+        self._own: Final = own
+        self._tls: Final = tls
+        self._members: list[dict[str, Any]] = [
             {"id": server.server_id, "client": str(server.client), "http": str(server.http), "voter": True}
-            for server in self._config.servers
+            for server in config.servers
         ]
+        """The members in this server's latest status."""
+        self._sessions: Final[dict[str, Session]] = {}
+        """The sessions with the other servers, by address."""
+        self._question: asyncio.Task[list[dict[str, Any]]] | None = None
 
     async def respond(self, _request: Request, _upstream: Upstream) -> Response:
         """Answer ``GET /cluster``."""

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import deque
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final, cast
 
 import attrs
 
-from fileserver.gateway.http.content_types import TEXT
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.host.http.probes import METRICS_TYPE, Metrics, respond_as_minio
+from fileserver.host.http.probes import METRICS_TYPE, Metrics, respond_as_minio, text_response
 from fileserver.model.status import ServerStatus
 
 ANSWER_SECONDS: Final = 2.0
@@ -60,14 +60,11 @@ class Probes:
             answer: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
             self._waiting.append(answer)
             self._writer.write(b"%b %b\n" % (request.method.encode(), request.raw_path))
-            try:
+            with suppress(TimeoutError):
                 found = await asyncio.wait_for(answer, ANSWER_SECONDS)
-            except TimeoutError:
-                pass
-            else:
                 headers = {**found["headers"], "Cache-Control": "no-store"}
                 more = self._metrics() if headers["Content-Type"] == METRICS_TYPE else ""
                 return Response(found["status"], headers, (found["body"] + more).encode())
         if request.raw_path == b"/metrics":  # Prometheus ignores what comes with another status than 200.
-            return Response(HTTPStatus.OK, {"Content-Type": METRICS_TYPE}, (_UNHEALTHY + self._metrics()).encode())
-        return Response(HTTPStatus.SERVICE_UNAVAILABLE, {"Content-Type": TEXT}, f"{NO_ANSWER}\n".encode())
+            return text_response(HTTPStatus.OK, _UNHEALTHY + self._metrics(), {"Content-Type": METRICS_TYPE})
+        return text_response(HTTPStatus.SERVICE_UNAVAILABLE, f"{NO_ANSWER}\n")
