@@ -11,7 +11,7 @@ import os
 from contextlib import ExitStack, suppress
 from io import FileIO
 from pathlib import Path
-from typing import Final, Self
+from typing import Final
 
 from fileserver.gateway.http.budget import refuse_spare
 from fileserver.host.blob_format import BlobDamaged, check_blocks, file_name, footer_bytes
@@ -28,10 +28,8 @@ class BlobFile:
         self._id: Final = blob_id
         self._opened: tuple[FileIO, bytes] | None = None
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
+    def close(self) -> None:
+        """Close the file if it has been opened."""
         if self._opened is not None:
             self._opened[0].close()
 
@@ -40,7 +38,9 @@ class BlobFile:
         first = start // BLOCK_BYTES
         offset = first * BLOCK_BYTES
         try:
-            file, footer = await self._file_and_footer()
+            if self._opened is None:
+                self._opened = await asyncio.to_thread(self._open)  # This also gives the other connections a turn.
+            file, footer = self._opened
             data = bytearray(min(end + -end % BLOCK_BYTES, self._id.size) - offset)
             if not _fill_from_cache(file, data, offset):
                 await asyncio.to_thread(_fill, file, data, offset)
@@ -49,13 +49,6 @@ class BlobFile:
             return None
         del data[end - offset :], data[: start - offset]
         return data
-
-    async def _file_and_footer(self) -> tuple[FileIO, bytes]:
-        if self._opened is not None:
-            return self._opened
-        opened = await asyncio.to_thread(self._open)  # This also gives the other connections a turn.
-        self._opened = opened
-        return opened
 
     def _open(self) -> tuple[FileIO, bytes]:
         with ExitStack() as on_failure:

@@ -7,7 +7,7 @@ in an intact file comes over that connection from the server, which also repairs
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import aclosing, suppress
+from contextlib import aclosing, closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -56,7 +56,7 @@ async def _read(directory: Path, download: Download, query: Locate) -> Pieces:
 
     sent = query.start
     for location in expect(Locations, download.item).extents:
-        with BlobFile(directory, location.blob_id) as file:
+        with closing(BlobFile(directory, location.blob_id)) as file:
             start = location.start
             while start < location.end:
                 end = min(location.end, start - start % BLOCK_BYTES + _STEP_BYTES)
