@@ -20,7 +20,7 @@ from fileserver.gateway.http.connection import Shared
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.ledger import Ledger
 from fileserver.gateway.http.metrics import HttpMetrics
-from fileserver.gateway.http.port import Port
+from fileserver.gateway.http.port import serve_port
 from fileserver.gateway.http.tls import follow_certificates
 from fileserver.gateway.http.turns import Turns
 from fileserver.gateway.private_connections import connect_privately
@@ -68,9 +68,9 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     logs = ExitStack()
     ledger = Ledger(partial(_report, writer), logs.enter_context(request_log(Path(blobs).parent, config)))
     budget, turns = Budget(), Turns()
-    http_port = Port(Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS), tls.get("http"))
+    http_port = Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS)
     s3 = S3Api(config, s3_upstreams(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
-    s3_port = Port(Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS), tls.get("s3"))
+    s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS)
 
     async def follow_server() -> None:
         with suppress(ConnectionError):  # The server was killed before it had read everything.
@@ -86,8 +86,8 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     await asyncio.gather(
-        http_port.serve(listeners["http"], stop, LAST_RESPONSES_SECONDS),
-        s3_port.serve(listeners["s3"], stop, LAST_RESPONSES_SECONDS),
+        serve_port(http_port, tls.get("http"), listeners["http"], stop, LAST_RESPONSES_SECONDS),
+        serve_port(s3_port, tls.get("s3"), listeners["s3"], stop, LAST_RESPONSES_SECONDS),
     )
     for task in tasks:
         task.cancel()

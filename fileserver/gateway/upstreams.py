@@ -95,21 +95,18 @@ class _Sender:
 class Upstream:
     """The server as one HTTP request sees it. Its methods raise ClientError. Close it at the end."""
 
-    __slots__ = ("_download", "_next", "_sender", "author", "blob_directory", "user")
+    __slots__ = ("_download", "_next", "_sender", "author", "blob_directory", "credential", "user")
 
     def __init__(self, sender: _Sender, blob_directory: Path | None) -> None:
         self.blob_directory: Final = blob_directory
         self.author: Author | None = None
         """The author of the changes, if the sender has named one. The name of a user takes precedence."""
         self.user: Final = sender.user
+        self.credential: Final = sender.credential
+        """The credential of the sender's `Principal`."""
         self._sender: Final = sender
         self._next: Session = sender.counted
         self._download: Download | None = None
-
-    @property
-    def credential(self) -> int:
-        """The credential of the sender's `Principal`."""
-        return self._sender.credential
 
     def __enter__(self) -> Self:
         return self

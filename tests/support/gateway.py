@@ -24,7 +24,7 @@ from fileserver.gateway.http.connection import Shared
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.ledger import Ledger
 from fileserver.gateway.http.metrics import RequestCounts
-from fileserver.gateway.http.port import Port
+from fileserver.gateway.http.port import serve_port
 from fileserver.gateway.rest.app import RestApi, rest_upstreams
 from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
@@ -141,9 +141,8 @@ def serving(
     loop, stop = uvloop.new_event_loop(), asyncio.Event()
 
     async def serve():
-        await Port(Shared(api, limits, RequestCounts("HTTP"), Ledger(), **shared), tls).serve(
-            [listener], stop, last_seconds
-        )
+        port = Shared(api, limits, RequestCounts("HTTP"), Ledger(), **shared)
+        await serve_port(port, tls, [listener], stop, last_seconds)
         close()
 
     def run():

@@ -20,41 +20,37 @@ _CHECK_SECONDS: Final = 0.25
 """How often to look for silent clients. A timer for each request would cost more."""
 
 
-class Port:
-    """Serves an API on listening sockets."""
+async def serve_port(
+    shared: Shared, tls: TlsPort | None, listeners: Sequence[socket.socket], stop: asyncio.Event, last_seconds: float
+) -> None:
+    """Serve an API until ``stop`` is set. Then close the sockets, and give requests ``last_seconds`` to finish."""
+    loop, connections = asyncio.get_running_loop(), shared.connections
+    with ExitStack() as accepting:
+        accepting.callback(asyncio.create_task(keep_running(partial(_check_deadlines, shared), asyncio.sleep)).cancel)
+        if tls is None:
+            for each in listeners:
+                server = await loop.create_server(partial(Connection, shared), sock=each, backlog=BACKLOG)
+                accepting.callback(server.close)
+        else:
+            acceptor = HttpsAcceptor(tls, shared.limits, partial(Connection, shared))
+            acceptor.start(listeners)
+            accepting.callback(acceptor.stop)
+        await stop.wait()
+    deadline = monotonic() + last_seconds
+    if tasks := [each.shut_down() for each in connections]:
+        _, unfinished = await asyncio.wait(tasks, timeout=last_seconds)
+        for task in unfinished:
+            task.cancel()
+    # The end of the process would discard what the transports haven't sent yet.
+    while monotonic() < deadline and any(each.is_delivering() for each in connections):  # noqa: ASYNC110 - no event
+        await asyncio.sleep(_CHECK_SECONDS)
 
-    def __init__(self, shared: Shared, tls: TlsPort | None = None) -> None:
-        self._shared: Final = shared
-        self._tls: Final = tls
 
-    async def serve(self, listeners: Sequence[socket.socket], stop: asyncio.Event, last_seconds: float) -> None:
-        """Serve until ``stop`` is set. Then close the sockets, and give requests ``last_seconds`` to finish."""
-        loop, connections = asyncio.get_running_loop(), self._shared.connections
-        with ExitStack() as accepting:
-            accepting.callback(asyncio.create_task(keep_running(self._check_deadlines, asyncio.sleep)).cancel)
-            if self._tls is None:
-                for each in listeners:
-                    server = await loop.create_server(partial(Connection, self._shared), sock=each, backlog=BACKLOG)
-                    accepting.callback(server.close)
-            else:
-                acceptor = HttpsAcceptor(self._tls, self._shared.limits, partial(Connection, self._shared))
-                acceptor.start(listeners)
-                accepting.callback(acceptor.stop)
-            await stop.wait()
-        deadline = monotonic() + last_seconds
-        if tasks := [each.shut_down() for each in connections]:
-            _, unfinished = await asyncio.wait(tasks, timeout=last_seconds)
-            for task in unfinished:
-                task.cancel()
-        # The end of the process would discard what the transports haven't sent yet.
-        while monotonic() < deadline and any(each.is_delivering() for each in connections):  # noqa: ASYNC110 - no event
-            await asyncio.sleep(_CHECK_SECONDS)
-
-    async def _check_deadlines(self) -> None:
-        while True:
-            # Measured before the pause, so that what has arrived during a stall of this process is read first.
-            now = monotonic()
-            await asyncio.sleep(_CHECK_SECONDS)
-            for each in self._shared.connections:
-                each.check_deadline(now)
-                each.count_transfer()
+async def _check_deadlines(shared: Shared) -> None:
+    while True:
+        # Measured before the pause, so that what has arrived during a stall of this process is read first.
+        now = monotonic()
+        await asyncio.sleep(_CHECK_SECONDS)
+        for each in shared.connections:
+            each.check_deadline(now)
+            each.count_transfer()
