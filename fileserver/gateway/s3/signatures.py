@@ -181,15 +181,12 @@ class FormSignature:
             )
 
 
-Signature: TypeAlias = SignatureV4 | SignatureV2
-
-
 def is_signed(request: Request) -> bool:
     """Return whether a request claims to have a signature."""
     return bool(request.headers.get("authorization") or _is_presigned(request.raw_query))
 
 
-def signature_of(request: Request, now: float) -> Signature:
+def signature_of(request: Request, now: float) -> SignatureV4 | SignatureV2:
     """Return the signature of a request that `is_signed`. Raises S3Error if it is malformed or out of date."""
     authorization = request.headers.get("authorization")
     if not authorization:

@@ -139,14 +139,6 @@ class S3Call:
         details = await self.sender.upstream.lookup(name)
         return None if details is None else details.file
 
-    async def require_object(self, location: Location) -> File:
-        """Return a file without its content. Raises NoSuchKey or NoSuchBucket."""
-        file = await self.lookup(location.name)
-        if file is None:
-            await self.require_bucket(location)
-            raise location.no_such_key()
-        return file
-
     async def files(self, query: ListFiles) -> list[tuple[Name, File]]:
         """Return a listing."""
         return files_in(await self.sender.upstream.call(query))

@@ -138,9 +138,11 @@ async def _required_version(call: S3Call, conditions: Conditions) -> int:
     if conditions == _ONLY_IF_NEW:
         return 0
     target = call.target
-    file = await (call.lookup(target.name) if conditions.match is None else call.require_object(target))
-    if file is None:
-        return 0
+    if (file := await call.lookup(target.name)) is None:
+        if conditions.match is None:
+            return 0
+        await call.require_bucket(target)
+        raise target.no_such_key()
     (await conditions.for_object(call, target.name, file)).check(file)
     return file.version
 

@@ -41,8 +41,6 @@ class KeyPage(Generic[T]):
     prefixes: list[str] = attrs.field(factory=list)
     is_truncated: bool = False
     has_seen_files: bool = False
-    was_allowed: bool = False
-    """False if the page is empty for a reason that needed no request to the server."""
 
     @property
     def limit(self) -> int:
@@ -55,7 +53,7 @@ class KeyPage(Generic[T]):
         return name_of(stem_of((self.folder + self.prefix).encode()))
 
     def first_key(self) -> str | None:
-        """Return the key at which to begin reading; None if the page can't have any."""
+        """Return the key at which to begin reading; None if the page can't have any, and needs no request."""
         if len((self.folder + self.prefix).encode()) > PATH_BYTES_MAX:
             return None
         group = common_prefix(self.last, self.prefix, self.delimiter)
@@ -63,7 +61,7 @@ class KeyPage(Generic[T]):
 
     def fill(self, found: Sequence[tuple[Name, T]], *, keys_repeat: bool = False) -> None:
         """Take what the server has listed. ``keys_repeat`` is for versions, of which a key can have several."""
-        self.has_seen_files, self.was_allowed = bool(found), True
+        self.has_seen_files = bool(found)
         for name, entry in found:
             key = path_of(name).decode("utf-8", "replace")[len(self.folder) :]
             if not key.startswith(self.prefix):
@@ -151,7 +149,7 @@ class Listing:
             try:
                 await call.require_bucket(call.target)
             except DeniedError:
-                if not page.was_allowed:  # Otherwise the policy allows listing only a part of the bucket.
+                if page.first_key() is None:  # Otherwise the listing was allowed, as a public part of the bucket.
                     raise
         return page
 

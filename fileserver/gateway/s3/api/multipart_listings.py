@@ -8,7 +8,6 @@ from functools import partial
 from itertools import starmap
 from typing import Final
 
-from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, number, xml_response
@@ -100,7 +99,7 @@ async def _entries(
             return
         after = id_marker.encode() if group is None else b""
         query = ListUploads(LISTED_MAX, name_of(stem_of(whole_prefix)), start_name(folder + start), after)
-        uploads = expect(UploadList, await call.sender.upstream.call(query)).uploads
+        uploads = (await call.sender.upstream.ask(query, UploadList)).uploads
         for upload in uploads:
             marker, id_marker = path_of(upload.name).decode("utf-8", "replace")[len(folder) :], upload.id.decode()
             previous, group = group, common_prefix(marker, prefix, delimiter)
