@@ -66,11 +66,11 @@ _ROUTES: Final = {
     "DELETE bucket tagging": _Route(partial(delete_document, name=tagging.DOCUMENT)),
     "GET bucket policy": _Route(public_access.get_policy),
     "PUT bucket policy": _Route(public_access.put_policy),
-    "DELETE bucket policy": _Route(public_access.delete_policy),
+    "DELETE bucket policy": _Route(partial(public_access.delete_document, name=public_access.POLICY)),
     "GET bucket policyStatus": _Route(public_access.get_policy_status),
     "GET bucket publicAccessBlock": _Route(public_access.get_block),
     "PUT bucket publicAccessBlock": _Route(public_access.put_block),
-    "DELETE bucket publicAccessBlock": _Route(public_access.delete_block),
+    "DELETE bucket publicAccessBlock": _Route(partial(public_access.delete_document, name=public_access.BLOCK)),
     "GET bucket location": _Route(public_access.get_location),
     "GET bucket ownershipControls": _Route(acls.get_ownership),
     "PUT bucket ownershipControls": _Route(acls.put_ownership),
@@ -102,7 +102,7 @@ _ROUTES: Final = {
     **{f"PUT {each} acl": _Route(acls.put_acl) for each in ("bucket", "object")},
     **{f"GET {each}": _Route(partial(settings.get_setting, each)) for each in settings.READABLE},
     **{f"PUT {each}": _Route(partial(settings.put_setting, each)) for each in settings.WRITABLE},
-    **{f"DELETE {each}": _Route(settings.delete_setting) for each in settings.DELETABLE},
+    **{f"DELETE {each}": _Route(partial(settings.confirm, status=204)) for each in settings.DELETABLE},
 }
 _SUBRESOURCES: Final = {
     *(name for route in _ROUTES if " service " not in route for name in route.split()[2:3]),

@@ -20,8 +20,8 @@ IGNORE_ACLS: Final = "IgnorePublicAcls"
 _BLOCK_POLICY: Final = "BlockPublicPolicy"
 _RESTRICT: Final = "RestrictPublicBuckets"
 _FLAGS: Final = (BLOCK_ACLS, IGNORE_ACLS, _BLOCK_POLICY, _RESTRICT)
-_POLICY: Final = "policy"
-_BLOCK: Final = "publicAccessBlock"
+POLICY: Final = "policy"
+BLOCK: Final = "publicAccessBlock"
 """This document consists of the flags that are true, with spaces between them."""
 _BLOCK_ROOT: Final = "PublicAccessBlockConfiguration"
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
@@ -29,18 +29,18 @@ _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 
 def flags_in(settings: BucketSettings) -> list[str]:
     """Return the flags of the PublicAccessBlock that are true."""
-    return settings.documents.get(_BLOCK, "").split()
+    return settings.documents.get(BLOCK, "").split()
 
 
 def _grants(call: S3Call, settings: BucketSettings) -> policies.Grants:
-    if _POLICY not in settings.documents or _RESTRICT in flags_in(settings):
+    if POLICY not in settings.documents or _RESTRICT in flags_in(settings):
         return policies.Grants((), has_location=False)
-    return policies.grants_of(settings.documents[_POLICY], call.target.bucket)
+    return policies.grants_of(settings.documents[POLICY], call.target.bucket)
 
 
 def _replaced(call: S3Call, name: str, text: str | None, settings: BucketSettings) -> BucketSettings:
     """Return the settings with one document replaced, and with the permissions that follow."""
-    if name == _POLICY and text is not None and _BLOCK_POLICY in flags_in(settings):
+    if name == POLICY and text is not None and _BLOCK_POLICY in flags_in(settings):
         why = f"Access Denied: the bucket has {_BLOCK_POLICY}. An admin can change that with PutPublicAccessBlock."
         raise S3Error("AccessDenied", why)
     settings = bucket_settings.with_document(name, text, settings)
@@ -49,13 +49,13 @@ def _replaced(call: S3Call, name: str, text: str | None, settings: BucketSetting
 
 async def get_policy(call: S3Call) -> Response:
     """Answer GetBucketPolicy with the text that was sent."""
-    text = await bucket_settings.read_document(call, _POLICY, "NoSuchBucketPolicy")
+    text = await bucket_settings.read_document(call, POLICY, "NoSuchBucketPolicy")
     return Response(200, {"Content-Type": "application/json"}, text.encode())
 
 
 async def get_policy_status(call: S3Call) -> Response:
     """Answer GetBucketPolicyStatus. Every policy that is accepted is public."""
-    await bucket_settings.read_document(call, _POLICY, "NoSuchBucketPolicy")
+    await bucket_settings.read_document(call, POLICY, "NoSuchBucketPolicy")
     return xml_response("PolicyStatus", xml.field("IsPublic", True))
 
 
@@ -65,18 +65,13 @@ async def put_policy(call: S3Call) -> Response:
     await call.require_readable_bucket()
     text = policies.text_of(body)
     policies.grants_of(text, call.target.bucket)  # A policy that is suspended must be valid too.
-    await bucket_settings.change_settings(call, partial(_replaced, call, _POLICY, text))
+    await bucket_settings.change_settings(call, partial(_replaced, call, POLICY, text))
     return Response(204)
-
-
-async def delete_policy(call: S3Call) -> Response:
-    """Answer DeleteBucketPolicy."""
-    return await bucket_settings.delete_document(call, _POLICY, partial(_replaced, call))
 
 
 async def get_block(call: S3Call) -> Response:
     """Answer GetPublicAccessBlock."""
-    flags = (await bucket_settings.read_document(call, _BLOCK, "NoSuchPublicAccessBlockConfiguration")).split()
+    flags = (await bucket_settings.read_document(call, BLOCK, "NoSuchPublicAccessBlockConfiguration")).split()
     return xml_response(_BLOCK_ROOT, *(xml.field(each, each in flags) for each in _FLAGS))
 
 
@@ -88,13 +83,13 @@ async def put_block(call: S3Call) -> Response:
     }
     if document is None or len(values) < len(document) or values.keys() - _FLAGS or None in values.values():
         raise S3Error("MalformedXML", f"Send a {_BLOCK_ROOT} with true or false for any of {', '.join(_FLAGS)}.")
-    await bucket_settings.change_settings(call, partial(_replaced, call, _BLOCK, " ".join(filter(values.get, _FLAGS))))
+    await bucket_settings.change_settings(call, partial(_replaced, call, BLOCK, " ".join(filter(values.get, _FLAGS))))
     return Response(200)
 
 
-async def delete_block(call: S3Call) -> Response:
-    """Answer DeletePublicAccessBlock. A policy that was suspended takes effect again."""
-    return await bucket_settings.delete_document(call, _BLOCK, partial(_replaced, call))
+async def delete_document(call: S3Call, name: str) -> Response:
+    """Answer DeleteBucketPolicy, or DeletePublicAccessBlock, after which a suspended policy takes effect again."""
+    return await bucket_settings.delete_document(call, name, partial(_replaced, call))
 
 
 async def get_location(call: S3Call) -> Response:

@@ -45,6 +45,7 @@ _DOCUMENTS: Final[dict[str, tuple[str, dict[str, str]]]] = {
 READABLE: Final = (*_ERRORS, *_DOCUMENTS)
 WRITABLE: Final = (*_DOCUMENTS,)
 DELETABLE: Final = (*_ERRORS,)
+"""A request such as DeleteBucketWebsite has nothing to do, so `confirm` answers it."""
 
 
 async def get_setting(setting: str, call: S3Call) -> Response:
@@ -63,11 +64,6 @@ async def put_setting(setting: str, call: S3Call) -> Response:
     if document is None or any(default.get(each.tag) != (each.text or "").strip() for each in document.iter()):
         raise S3Error("NotImplemented", f"The {setting} can't be changed.")
     return await confirm(call, 200)
-
-
-async def delete_setting(call: S3Call) -> Response:
-    """Answer a request such as DeleteBucketWebsite, which has nothing to do."""
-    return await confirm(call, 204)
 
 
 async def confirm(call: S3Call, status: int) -> Response:
