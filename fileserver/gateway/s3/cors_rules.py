@@ -15,6 +15,7 @@ import attrs
 
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.signatures import is_header_name
 
 NAME: Final = "cors"
 """Of the subresource, and of the document among the settings of a bucket."""
@@ -30,7 +31,6 @@ _ASKED_HEADERS_MAX: Final = 200
 """Anybody can send a preflight, and each header in it is compared with every pattern."""
 _SINGLE: Final = ("ID", "MaxAgeSeconds")
 _REPEATED: Final = ("AllowedHeader", "AllowedMethod", "AllowedOrigin", "ExposeHeader")
-_is_header_name: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
 _is_seconds: Final = re.compile("[0-9]{1,10}").fullmatch
 
 
@@ -149,7 +149,7 @@ def _check(rule: CorsRule) -> None:
         if pattern.count("*") > 1:
             raise S3Error("InvalidRequest", f"{pattern!r} can have only one wildcard.")
     for name in (*rule.headers, *rule.exposed):
-        if name and not _is_header_name(name):
+        if name and not is_header_name(name):
             raise S3Error("InvalidRequest", f"{name!r} isn't the name of a header. Give each name its own element.")
     for name in rule.exposed:
         if "*" in name:

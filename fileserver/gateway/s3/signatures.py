@@ -48,8 +48,8 @@ _is_presigned: Final = re.compile(
     rb"(?:^|&)(?:X-Amz-(?:Algorithm|Credential|Signature)|AWSAccessKeyId|Signature)="
 ).search
 _is_moved_header: Final = re.compile("(?i)x-amz-|content-(?!length)|cache-control").match
-is_header_name: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+").fullmatch
-_has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
+is_header_name: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
+has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 _is_timestamp: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
 _is_number: Final = re.compile(r"-?[0-9]{1,18}").fullmatch
 _is_canonical_path: Final = re.compile(rb"[-A-Za-z0-9._~/]*").fullmatch
@@ -307,7 +307,7 @@ def _query_of(request: Request) -> Query:
 
 def _headers_in(query: Query) -> dict[str, str]:
     headers = {name.lower(): value for name, value in query if _is_moved_header(name) and name not in _V4_PARAMETERS}
-    if not all(is_header_name(name) and not _has_control_character(value) for name, value in headers.items()):
+    if not all(is_header_name(name) and not has_control_character(value) for name, value in headers.items()):
         raise S3Error("InvalidArgument", "A header in the query has a character that no header can have.")
     return headers
 

@@ -16,6 +16,7 @@ from typing import Final
 
 from fileserver.gateway.s3 import tags, xml
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.signatures import has_control_character, is_header_name
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -56,11 +57,9 @@ _HEADER_BYTES_MAX: Final = 6144
 _TAGGED_BYTES_MAX: Final = ATTRIBUTES_BYTES_MAX - 512
 """For these and the tags together, which leaves room for the ETag and a checksum."""
 _is_stored: Final = re.compile(rf"{_USER}|(?:{'|'.join(CONTENT_HEADERS)})\Z").match
-_is_token: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
 _is_etag: Final = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?").fullmatch
 _is_checksum: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}(-[0-9]{1,5})?").fullmatch
 _match_run: Final = re.compile(r"([0-9]{1,15})(?:\*([0-9]{1,5}))?").fullmatch
-_has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 
 
 def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
@@ -111,7 +110,7 @@ def header_value(text: str) -> str:
     """Return text as UTF-8 in a header, or encoded as in RFC 2047 if it could end the header."""
     if text.isascii() and text.isprintable():
         return text
-    if _has_control_character(text):
+    if has_control_character(text):
         return f"=?UTF-8?B?{b64encode(text.encode()).decode()}?="
     return text.encode().decode("latin-1")
 
@@ -126,7 +125,7 @@ def headers_for(attributes: Attributes) -> dict[str, str]:
             headers[_RCLONE_MD5_HEADER] = header_value(text)
         elif key == TAGS_ATTRIBUTE:
             headers["x-amz-tagging-count"] = str(len(tags.parse(text)))
-        elif not key.startswith(CHECKSUM_PREFIX) and key != FLAGS_ATTRIBUTE and _is_token(key):
+        elif not key.startswith(CHECKSUM_PREFIX) and key != FLAGS_ATTRIBUTE and is_header_name(key):
             headers[_USER + key.lower().removeprefix(_USER)] = header_value(text)
     return headers
 
