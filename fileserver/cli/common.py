@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -180,15 +180,12 @@ def interruptible() -> Iterator[None]:
 @contextmanager
 def handled_signals(handler: Callable[[int, FrameType | None], None] | int, *numbers: int) -> Iterator[None]:
     """Handle these signals in the ``with`` block, except those that are ignored, as under nohup."""
-    before = {number: signal.getsignal(number) for number in numbers}
-    handled = {number: old for number, old in before.items() if old is not signal.SIG_IGN}
-    try:
-        for number in handled:
-            signal.signal(number, handler)
+    with ExitStack() as restore:
+        for number in numbers:
+            if (old := signal.getsignal(number)) is not signal.SIG_IGN:
+                restore.callback(signal.signal, number, old)
+                signal.signal(number, handler)
         yield
-    finally:
-        for number, old in handled.items():
-            signal.signal(number, old)
 
 
 def hangup_needs_terminal() -> AbstractContextManager[None]:

@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 
 from fileserver import client as library
+from fileserver.cli import common
 from fileserver.cli.common import CONTEXT_SETTINGS, AddressList, PathOption, PlainNumber, ProgramGroup, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -98,13 +99,8 @@ class FileClient(ProgramGroup):
         ^C ends the process by the signal, because nothing needs to be cleaned up. So a shell also ends the loop around
         the command, and the exit status can't be mistaken for one of ours.
         """
-        at_interrupt = signal.getsignal(signal.SIGINT)
-        if at_interrupt is signal.default_int_handler:
-            signal.signal(signal.SIGINT, signal.SIG_DFL)
-        try:
+        with common.handled_signals(signal.SIG_DFL, signal.SIGINT):
             return super().main(*arguments, **options)
-        finally:
-            signal.signal(signal.SIGINT, at_interrupt)
 
 
 def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
