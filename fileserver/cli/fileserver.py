@@ -38,7 +38,7 @@ from fileserver.cli.fileserver_check import check
 from fileserver.cli.fileserver_check_config import check_configuration
 from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.fileserver_setup import init, join
-from fileserver.cli.joining import with_server
+from fileserver.cli.joining import load_with_server
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import is_host
 from fileserver.host.logs import server_log
@@ -70,6 +70,7 @@ log = logging.getLogger(__name__)
 
 @click.group(
     cls=ProgramGroup,
+    commands=[init, join, check, recover],
     context_settings=CONTEXT_SETTINGS,
     invoke_without_command=True,
     subcommand_metavar="[COMMAND ...]",
@@ -229,20 +230,6 @@ def load_or_fail(config_file: Path, server_id: int, directory: Path) -> ClusterC
         fail(str(error))
 
 
-def load_with_server(config_file: Path, server_id: int, directory: Path) -> ClusterConfig:
-    """Return the configuration, with this server even if it joined the cluster later.
-
-    Raises:
-        ConfigError: it can't be read, or there is no such server; the text names the file.
-        OSError: the server's directory can't be read or written.
-    """
-    config = load_config(config_file)
-    try:
-        return with_server(config, server_id, directory)
-    except ConfigError as error:
-        raise ConfigError(error.key, error.why, source=str(config_file)) from error
-
-
 def server_directory(config_file: Path, directory: Path | None, server_id: int) -> Path:
     """Return where the server keeps its files. End the program if ``--dir`` is the directory of another server."""
     name = f"server-{server_id}"
@@ -366,18 +353,10 @@ async def _cancel_at_signal(scope: trio.CancelScope) -> None:
         await shutdown.skip_repeats(signals)
 
 
-def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
+def _first(error: BaseException) -> BaseException:
     """Return the first error of a group, or of the groups within it."""
-    error: BaseException = group
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error
+    return _first(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
 
-
-main.add_command(init)
-main.add_command(join)
-main.add_command(check)
-main.add_command(recover)
 
 if __name__ == "__main__":
     main(prog_name="bin/fileserver")

@@ -30,8 +30,7 @@ CONTENT_ADVICE: Final = (
 @click.command()
 @DIRECTORY
 @DIRECTORY_OPTION
-@click.pass_context
-def check(context: click.Context, argument: Path | None, option: Path | None) -> None:
+def check(argument: Path | None, option: Path | None) -> None:
     """Check the files of a stopped server, and say what is damaged.
 
     DIR is the server's directory, or one that has those of several servers. Nothing is changed. All content is read,
@@ -41,7 +40,7 @@ def check(context: click.Context, argument: Path | None, option: Path | None) ->
     Exit status: 0 if no file is damaged, 1 otherwise, and 2 if a server is running or DIR has no files of a server.
     """
     is_damaged = is_unusable = False
-    for directory in directories_of(context, argument, option):
+    for directory in directories_of(argument, option):
         try:
             contents = check_directory(directory)
         except DirectoryInUse as error:

@@ -39,10 +39,7 @@ ANSWER_SECONDS: Final = 3.0
 @DIRECTORY_OPTION
 @config_option(help="cluster.json, if the server has another address now or its files are of a version before 0.2.0.")
 @click.option("--yes", is_flag=True, help="Don't ask.")
-@click.pass_context
-def recover(
-    context: click.Context, argument: Path | None, option: Path | None, config_file: Path | None, yes: bool
-) -> None:
+def recover(argument: Path | None, option: Path | None, config_file: Path | None, yes: bool) -> None:
     """Make a new cluster of one server, whose files are in DIR.
 
     This is the last resort if a majority of the servers is lost for good. It keeps all files as this server has them.
@@ -54,9 +51,10 @@ def recover(
     Exit status: 0 once the new cluster is made, even if the content of some files is missing; bin/fileserver check
     exits with 1 in that case. 1 if the server's data can't be used or you don't confirm, and 2 for other refusals.
     """
-    directories = directories_of(context, argument, option)
+    directories = directories_of(argument, option)
     if len(directories) > 1:
-        fail(f"{directories[0].parent} has the files of {len(directories)} servers: name one of them; {_HOW_TO_CHOOSE}")
+        how = as_typed("bin/fileserver check shows which one knows most")
+        fail(f"{directories[0].parent} has the files of {len(directories)} servers: name one of them; {how}")
     (directory,) = directories
     try:
         contents = check_directory(directory)
@@ -111,9 +109,6 @@ def _say_what_follows(directory: Path, server: int) -> None:
     old = [str(path) for path in servers_in(parent) if path != directory.absolute()]
     if old:
         print(f"first move these away, which belong to the old cluster: {', '.join(old)}")
-
-
-_HOW_TO_CHOOSE: Final = as_typed("bin/fileserver check shows which one knows most")
 
 
 def _tls_for(directory: Path, config: ClusterConfig | None, server_id: int) -> TlsFiles | None:

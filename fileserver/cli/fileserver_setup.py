@@ -126,8 +126,7 @@ def init(
     """
     from fileserver.setup import addresses, founding  # noqa: PLC0415
 
-    start = _starter(directory, listen, as_service=as_service)
-    with _explained(directory), handed_back(directory):
+    with _setting_up(directory, listen, as_service=as_service):
         if config := prepared(directory):
             if config.wants_vote:
                 raise SetupError(f"the server in {directory} has joined a cluster: choose another --dir for a new one")
@@ -142,7 +141,6 @@ def init(
             f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"
         )
         print(f"on your own machine: {as_typed('bin/fs login')} {login}")
-    start()
 
 
 @click.command()
@@ -176,8 +174,7 @@ def join(
     """
     from fileserver.setup import addresses, joining  # noqa: PLC0415
 
-    start = _starter(directory, listen, as_service=as_service)
-    with _explained(directory), handed_back(directory):
+    with _setting_up(directory, listen, as_service=as_service):
         token = _join_token(token_words, token_file)
         if config := prepared(directory):
             if pin_of(_authority(config)) != token.pin:
@@ -193,7 +190,6 @@ def join(
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
             config = joining.join(directory, server, listening, token, replaces or 0)
             print(f"joined as server {config.servers[0].server_id} at {server.client}")
-    start()
 
 
 def _starter(directory: Path, listen: str | None, *, as_service: bool) -> Callable[[], None]:
@@ -210,10 +206,11 @@ def _starter(directory: Path, listen: str | None, *, as_service: bool) -> Callab
 
 
 @contextmanager
-def _explained(directory: Path) -> Iterator[None]:
-    """End the program with one line if the machine can't be prepared."""
+def _setting_up(directory: Path, listen: str | None, *, as_service: bool) -> Iterator[None]:
+    """Start the server after the ``with`` block, or say how. End the program if the machine can't be prepared."""
+    start = _starter(directory, listen, as_service=as_service)
     try:
-        with ended_as_by_interrupt():
+        with ended_as_by_interrupt(), handed_back(directory):
             yield
     except KeyboardInterrupt:
         fail(f"interrupted while preparing {directory}: run this command again", Exit.FAILED)
@@ -223,6 +220,7 @@ def _explained(directory: Path) -> Iterator[None]:
         fail(f"{explain(error)}; run this as root, or choose another --dir than {directory}")
     except OSError as error:
         fail(explain(error))
+    start()
 
 
 def _confirm_unchanged(config: ClusterConfig, host: str | None, port: int | None) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 import attrs
 
 from fileserver.client import Client, ClientError
-from fileserver.config import ClusterConfig, ConfigError
+from fileserver.config import ClusterConfig, ConfigError, load_config
 from fileserver.host.process.programs import as_typed
 from fileserver.model.status import ServerStatus
 from fileserver.server.directory import members_file
@@ -18,24 +18,28 @@ from raftnode.network.tls.files import CertificateError
 ANSWER_SECONDS: Final = 5.0
 
 
-def with_server(config: ClusterConfig, server_id: int, directory: Path) -> ClusterConfig:
+def load_with_server(config_file: Path, server_id: int, directory: Path) -> ClusterConfig:
     """Return the configuration, with this server as well. One that has joined later never founds a cluster.
 
     If neither the configuration nor the server's directory has its addresses, ask the cluster and record the answer.
 
     Raises:
-        ConfigError: it isn't a member, or no server of the cluster answers.
+        ConfigError: the file can't be read, the server isn't a member, or no server answers; the text names the file.
         OSError: the directory can't be read or written.
     """
+    config = load_config(config_file)
     if any(server.server_id == server_id for server in config.servers):
         return config
-    members = members_file.read(directory, config)
-    if members is None or server_id not in members.servers:
-        members = _ask(config, server_id)
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        members_file.write(directory, members)
-    servers = [*config.servers, config.completed(members.servers[server_id])]
-    return attrs.evolve(config, servers=tuple(sorted(servers, key=lambda each: each.server_id)), new_cluster=False)
+    try:
+        members = members_file.read(directory, config)
+        if members is None or server_id not in members.servers:
+            members = _ask(config, server_id)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            members_file.write(directory, members)
+        servers = sorted([*config.servers, config.completed(members.servers[server_id])], key=lambda it: it.server_id)
+        return attrs.evolve(config, servers=tuple(servers), new_cluster=False)
+    except ConfigError as error:
+        raise ConfigError(error.key, error.why, source=str(config_file)) from error
 
 
 def _ask(config: ClusterConfig, server_id: int) -> Members:

@@ -13,14 +13,14 @@ from fileserver.systemd.ownership import handed_back
 _SERVER = re.compile(r"server-([0-9]+)")
 
 
-def directories_of(context: click.Context, argument: Path | None, option: Path | None) -> list[Path]:
+def directories_of(argument: Path | None, option: Path | None) -> list[Path]:
     """Return the named directory, or those of all servers in it. End the program if it has no server.
 
     It may be an argument, or the option ``--dir`` before or after the command. A service gets its files back
     when the command ends.
     """
-    parent = context.parent
-    directory = argument or option or (None if parent is None else parent.params["directory"])
+    context = click.get_current_context()
+    directory = argument or option or (None if context.parent is None else context.parent.params["directory"])
     if directory is None:
         raise click.UsageError("name the directory of a server, such as data/server-3")
     if not directory.is_dir():
