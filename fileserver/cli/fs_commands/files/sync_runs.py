@@ -34,21 +34,16 @@ from fileserver.client.sync.transfer import Rules, Transfer
 from fileserver.host.process.exit_status import Exit
 
 
-@attrs.frozen
-class Options:
-    """The options of both commands."""
+@attrs.frozen(kw_only=True)
+class Options(Rules):
+    """The options of both commands. `_Run` turns the patterns into the exclusions."""
 
     patterns: Sequence[str | IgnoreFile]
-    is_forced: bool
-    deletes: bool
-    is_dry_run: bool
     is_verbose: bool
     as_json: bool
-    allows_all_links: bool = False
     follows: bool = False
     command: str | None = None
     at: int | datetime | None = None
-    skips_unknown: bool = False
 
 
 def put(cluster: ClusterAccess, sources: Sequence[str], target: str | None, options: Options) -> None:
@@ -66,7 +61,7 @@ def put(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
         refuse_local_target(cluster, sources, target)
     run.start(
         cluster,
-        lambda client: transfers_to_put(client, found, path, run.report, run.rules, are_several=len(sources) > 1),
+        lambda client: transfers_to_put(client, found, path, run.report, run.options, are_several=len(sources) > 1),
         lambda transfer: Put(transfer).run(),
     )
 
@@ -143,7 +138,7 @@ def get(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
     run.start(
         cluster,
         lambda client: transfers_to_get(
-            client, paths, local, report, run.rules, follows=options.follows, at=options.at
+            client, paths, local, report, run.options, follows=options.follows, at=options.at
         ),
         download,
     )
@@ -163,21 +158,13 @@ class _Run:
         """Cleans up before a signal ends the program."""
         self.has_failed = False
         """Whether something other than a file has failed."""
-        self._options: Final = options
         self._is_put: Final = is_put
         self._is_summarized = False
         try:
             exclusions = Exclusions(options.patterns)
         except ValueError as error:
             fail(f"--exclude: {error}")
-        self.rules: Final = Rules(
-            options.deletes,
-            options.is_dry_run,
-            options.is_forced,
-            options.allows_all_links,
-            exclusions,
-            options.skips_unknown,
-        )
+        self.options: Final = attrs.evolve(options, exclusions=exclusions)
 
     def start(
         self,
@@ -227,21 +214,21 @@ class _Run:
         return Exit.PARTLY_DONE if self.has_failed or counts["failed"] else Exit.OK, ""
 
     def _has_changed(self) -> bool:
-        return not self.rules.is_dry_run and bool(self.report.counts["transferred"] or self.report.counts["deleted"])
+        return not self.options.is_dry_run and bool(self.report.counts["transferred"] or self.report.counts["deleted"])
 
     def summarize(self) -> None:
         """Print the summary, unless that has been done."""
         if not self._is_summarized:
             self._is_summarized = True
-            self.report.summarize(is_dry_run=self.rules.is_dry_run)
+            self.report.summarize(is_dry_run=self.options.is_dry_run)
 
     def _end_by_signal(self, number: int, _: FrameType | None) -> None:
         self.tidy()
         signal.signal(number, signal.SIG_DFL)  # Printing can block, and the next signal must still end the program.
         self.report.hide_bar()
-        if not self._is_summarized and (self._has_changed() or not self._options.follows):
+        if not self._is_summarized and (self._has_changed() or not self.options.follows):
             advice = "no file is half written, and running the command again does the rest"
-            if self._options.command is not None:
+            if self.options.command is not None:
                 advice = f"the command of --exec hasn't run; {advice}"
-            self.report.interrupted(advice, is_dry_run=self.rules.is_dry_run)
+            self.report.interrupted(advice, is_dry_run=self.options.is_dry_run)
         end_by_signal(number)
