@@ -9,7 +9,7 @@ import sys
 import click
 
 from fileserver.cli.common import fail
-from fileserver.cli.fs_commands.admin import disk_table, status_table
+from fileserver.cli.fs_commands.admin import disk_table
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import how_to_reach
 from fileserver.cli.terminal import is_terminal
@@ -36,16 +36,10 @@ def status(cluster: ClusterAccess, as_json: bool, with_disk: bool) -> None:
                 json.dumps((disk_table.with_directory(client, found, timeout) if with_disk else found).json, indent=1)
             )
         return
-    from rich.console import Console  # noqa: PLC0415 - it takes time, and --json doesn't need it
+    from fileserver.cli.fs_commands.admin import status_table  # noqa: PLC0415 - rich takes time; --json doesn't need it
 
     rows = cluster.find_members(cluster.servers)
-
-    class TableOutput(Console):
-        def on_broken_pipe(self) -> None:
-            """Let `FileClient` handle the error. Rich would end the program with status 1."""
-            raise BrokenPipeError
-
-    output = TableOutput()
+    output = status_table.TableOutput()
     # Only a terminal has a width that matters.
     for line in status_table.table(rows, output.width if is_terminal(sys.stdout) else math.inf):
         output.print(line, soft_wrap=True)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from operator import attrgetter
-from typing import TYPE_CHECKING
+
+from rich.console import Console
+from rich.text import Text
 
 from fileserver.cli.terminal import visible
 from fileserver.cli.units import short_size
@@ -14,9 +16,6 @@ from fileserver.host.process.programs import advice_as_typed
 from fileserver.model.problems import CRITICAL, problems_of, roughly
 from fileserver.model.status import COLUMNS, ServerStatus
 
-if TYPE_CHECKING:
-    from rich.text import Text
-
 _KEPT_LONGEST = ("release", "free_disk", "free_memory", "applied", "files", "bytes", "version", "term", "leader")
 """The order in which columns stay on a narrow terminal. Those that aren't listed are left out first."""
 _ALWAYS_SHOWN = ("server", "id", "role")
@@ -24,11 +23,16 @@ _TEXT_COLUMNS = frozenset({"server", "role"})
 _GAP = "  "
 
 
-def table(rows: Iterable[Row], width: float) -> list[Text]:
-    """Format the rows with as many columns as fit into the width. The reasons of silent servers are never cut."""
-    from rich.text import Text  # noqa: PLC0415 - it takes time, and few commands need it
+class TableOutput(Console):
+    """Standard output, with colours on a terminal."""
 
-    rows = list(rows)
+    def on_broken_pipe(self) -> None:
+        """Let `FileClient` handle the error. Rich would end the program with status 1."""
+        raise BrokenPipeError
+
+
+def table(rows: Sequence[Row], width: float) -> list[Text]:
+    """Format the rows with as many columns as fit into the width. The reasons of silent servers are never cut."""
     cells = [{name: name for name in ("server", *COLUMNS)}, *map(_cells, rows)]
     widths = {name: max(len(each.get(name, "")) for each in cells) for name in cells[0]}
     by_importance = [name for name in dict.fromkeys((*_KEPT_LONGEST, *COLUMNS)) if name not in _ALWAYS_SHOWN]

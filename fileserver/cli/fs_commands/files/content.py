@@ -162,16 +162,13 @@ class TextOutput:
 
     def write(self, data: bytes, /) -> None:
         """Take the next piece. Raises NotText."""
-        self._check(data, is_last=False)
-        if len(self._held) > _HELD_BYTES_MAX:
-            self._print()
+        self._take(data, is_last=False)
 
     def finish(self) -> None:
         """Print the rest. Raises NotText."""
-        self._check(b"", is_last=True)
-        self._print()
+        self._take(b"", is_last=True)
 
-    def _check(self, data: bytes, *, is_last: bool) -> None:
+    def _take(self, data: bytes, *, is_last: bool) -> None:
         try:
             text = self._decoder.decode(data, is_last)
         except UnicodeDecodeError:
@@ -179,7 +176,6 @@ class TextOutput:
         if _has_control_character(text):
             raise NotText
         self._held.extend(text.encode())
-
-    def _print(self) -> None:
-        self._terminal.write(self._held)
-        self._held.clear()
+        if is_last or len(self._held) > _HELD_BYTES_MAX:
+            self._terminal.write(self._held)
+            self._held.clear()

@@ -200,7 +200,7 @@ def list_files(cluster: ClusterAccess, prefix: str, as_json: bool) -> None:
     with cluster.connected() as client:
         found = find_name(client, prefix) if prefix else b""
         with run(client.session.download(ListFiles(found, with_details=as_json))) as download:
-            (_list_as_json if as_json else _list_as_text)(pages_of(download))
+            _print_pages(pages_of(download), as_json)
 
 
 def pages_of(listing: Download) -> Iterator[FilePage]:
@@ -210,23 +210,21 @@ def pages_of(listing: Download) -> Iterator[FilePage]:
         run(listing.receive())
 
 
-def _list_as_text(pages: Iterator[FilePage]) -> None:
-    if not is_terminal(sys.stdout):
+def _print_pages(pages: Iterator[FilePage], as_json: bool) -> None:
+    files = (each for page in pages for each in page.files)
+    if as_json:
+        for name, file in files:
+            print_json(**fields_of(described(name, file)))
+    elif is_terminal(sys.stdout):
+        click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
+        for name, file in files:
+            expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
+            path = visible(shown(name.decode("utf-8", "replace")))
+            print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {path}")
+    else:
         for page in pages:
             sys.stdout.buffer.write(encode_listed_files(page))
         sys.stdout.buffer.flush()
-        return
-    click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
-    for name, file in (each for page in pages for each in page.files):
-        expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
-        path = visible(shown(name.decode("utf-8", "replace")))
-        print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {path}")
-
-
-def _list_as_json(pages: Iterator[FilePage]) -> None:
-    for page in pages:
-        for name, file in page.files:
-            print_json(**fields_of(described(name, file)))
 
 
 @click.command(cls=FileCommand)
