@@ -48,9 +48,7 @@ async def wait_until_ready(config: ClusterConfig, report: Callable[[str], None])
     catch_up = CatchUp()
     while True:
         statuses = await ask_statuses(config, [server.server_id for server in config.servers])
-        obstacle = why_no_leader(statuses)
-        if obstacle is None:
-            obstacle = catch_up.obstacle(statuses, trio.current_time())
+        obstacle = why_no_leader(statuses) or catch_up.obstacle(statuses, trio.current_time())
         seconds = trio.current_time() - started_at
         if obstacle is None:
             break

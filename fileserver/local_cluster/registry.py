@@ -43,10 +43,7 @@ def remember(
     if tls is not None:
         entry["tls"] = [each and str(each.resolve()) for each in (tls.cert, tls.key, tls.ca)]
     with suppress(OSError, RuntimeError):
-        folder = _created(_folder())
-        for path in folder.iterdir():
-            if not _servers_if_running(path):
-                path.unlink(missing_ok=True)
+        folder = _tidied(_folder(), _servers_if_running)
         (folder / _hash(directory)).write_text(json.dumps(entry), encoding="ascii")
 
 
@@ -54,10 +51,7 @@ def remember_server(server: LocalServer) -> None:
     """Let clients on this machine find the server that this process runs, as far as the directories are writable."""
     with suppress(OSError, RuntimeError):
         server.write()
-        folder = _created(_links_folder())
-        for link in folder.iterdir():
-            if not _is_linked_server_running(link):
-                link.unlink(missing_ok=True)
+        folder = _tidied(_links_folder(), _is_linked_server_running)
         # With the process id in its name, a link is never mistaken for the stale one of an earlier start.
         (folder / f"{_hash(server.directory)}-{os.getpid()}").symlink_to(server.directory.resolve())
 
@@ -75,7 +69,7 @@ def running_servers() -> tuple[Address, ...]:
     """
     for clusters in (
         (server.cluster() for server in _services() if os.environ.get(DIRECTORY_VARIABLE)),
-        _clusters(),
+        filter(None, map(_servers_if_running, _latest_first(_folder))),
         (server.cluster() for server in _linked_servers()),
         (server.cluster() for server in _services()),
     ):
@@ -130,11 +124,6 @@ def operator_token_of(address: Address) -> str | None:
     return None
 
 
-def _clusters() -> Iterator[tuple[Address, ...]]:
-    """Yield the servers of each running cluster of ``bin/start_cluster``, the latest first."""
-    yield from filter(None, map(_servers_if_running, _latest_first(_folder)))
-
-
 def _linked_servers() -> Iterator[LocalServer]:
     """Yield the running servers that this user has started, the latest first."""
     yield from filter(None, map(LocalServer.read, filter(_is_linked_server_running, _latest_first(_links_folder))))
@@ -183,10 +172,14 @@ def _is_linked_server_running(link: Path) -> bool:
     return False
 
 
-def _created(folder: Path) -> Path:
+def _tidied(folder: Path, is_running: Callable[[Path], object]) -> Path:
+    """Return the folder, after creating it or removing its stale entries."""
     from fileserver.host.durable_file import make_directories  # noqa: PLC0415 - clients only read
 
     make_directories(folder, is_personal=True)  # Under `sudo -E`, root writes to the user's home.
+    for path in folder.iterdir():
+        if not is_running(path):
+            path.unlink(missing_ok=True)
     return folder
 
 

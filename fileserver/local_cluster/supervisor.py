@@ -254,7 +254,6 @@ class _Supervisor:
             Whether all servers stopped cleanly, and the cluster hadn't failed before.
         """
         running = self._running()
-        is_clean = not self._has_failed
         if running:
             self._report("stopping")
         for process in running.values():
@@ -276,8 +275,7 @@ class _Supervisor:
                 self._report(f"server {server_id} ended with status {status}")
             except (PermissionError, ProcessLookupError) as error:
                 self._report(f"server {server_id} can't be stopped: {error.strerror}")
-            nonlocal is_clean
-            is_clean = False
+            self._has_failed = True
 
         async with trio.open_nursery() as outer:
             outer.start_soon(kill_at_next_signal)
@@ -285,7 +283,7 @@ class _Supervisor:
                 for server_id, process in running.items():
                     inner.start_soon(wait_for, server_id, process)
             outer.cancel_scope.cancel()
-        return is_clean
+        return not self._has_failed
 
     async def _end_of(self, server_id: int, process: Process) -> int:
         """Wait for a stopping process, and kill it if it takes too long; return its exit status."""
