@@ -11,7 +11,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
 from fileserver.systemd.ownership import USER
@@ -81,16 +81,11 @@ def _run_as(name: str, *command: str) -> subprocess.CompletedProcess[str]:
     with suppress(KeyError):
         account = pwd.getpwnam(name)
         user, group, groups = account.pw_uid, account.pw_gid, os.getgrouplist(name, account.pw_gid)
+    return captured(command, user=user, group=group, extra_groups=groups, cwd="/", env={"PATH": os.defpath})
+
+
+def captured(command: Sequence[str], **options: Any) -> subprocess.CompletedProcess[str]:
+    """Run a command without input, and return its exit status and output. The options are for `subprocess.run`."""
     return subprocess.run(
-        command,
-        user=user,
-        group=group,
-        extra_groups=groups,
-        cwd="/",
-        env={"PATH": os.defpath},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        errors="replace",
-        check=False,
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False, **options
     )

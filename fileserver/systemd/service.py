@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -153,9 +152,7 @@ def _installed_unit(directory: Path) -> Unit | None:
 
 def run(*command: str) -> str:
     """Run a command that has to succeed, and return its output."""
-    done = subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False
-    )
+    done = requirements.captured(command)
     if done.returncode != 0:
         why = done.stderr.strip().rpartition("\n")[2] or f"exit status {done.returncode}"
         raise ServiceError(f"`{' '.join(command)}` has failed: {why}; correct that, and run this command again")
