@@ -95,10 +95,6 @@ class TlsLink(TcpLink):
         self._socket = await shake_hands(self._socket, self._tls.dialling, self._tls.workers, host=host)
         self._is_known = True
 
-    def go_without_tls(self) -> None:
-        """Use the connection as it is."""
-        self._is_known = True
-
 
 @attrs.frozen(slots=True)
 class TlsNetwork:
@@ -113,7 +109,8 @@ class TlsNetwork:
 
     async def dial(self, address: Address) -> Link:
         """See :class:`raftnode.network.links.Network`."""
-        link = await self._dial(address)
+        link = await self._tcp.dial(address)
+        assert isinstance(link, TlsLink)
         try:
             await link.introduce(address.host)
         except BaseException as error:
@@ -122,15 +119,7 @@ class TlsNetwork:
                 raise
             if not self.tls.allow_plain or not isinstance(error, ConnectionError):
                 raise ConnectionAbortedError(explain(error)) from error
-        else:
-            return link
-        link = await self._dial(address)
-        link.go_without_tls()
-        return link
-
-    async def _dial(self, address: Address) -> TlsLink:
-        link = await self._tcp.dial(address)
-        assert isinstance(link, TlsLink)
+            return await OsNetwork(self.event_loop).dial(address)
         return link
 
     async def listen(self, address: Address) -> TcpListener:
