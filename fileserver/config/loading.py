@@ -11,7 +11,7 @@ from fileserver.config.checks import ConfigError
 from fileserver.config.cluster import ClusterConfig
 from fileserver.config.json_format import COMMENT, parse_json
 from fileserver.config.list_format import parse_list
-from fileserver.config.text_files import read_text
+from fileserver.config.text_files import decode_text
 
 _COMMENTS = re.compile(rf"(?:\s|{COMMENT.pattern})*")
 
@@ -23,7 +23,7 @@ def load_config(path: Path) -> ClusterConfig:
         ConfigError: the file is unreadable or invalid; the text names the file and the key.
     """
     try:
-        text = read_text(path)
+        text = re.sub(r"\r\n?", "\n", decode_text(path.read_bytes()))  # Any line endings will do.
     except OSError as error:
         raise ConfigError("", error.strerror or str(error), source=str(path)) from error
     except UnicodeDecodeError as error:
