@@ -163,10 +163,14 @@ class Directory:
         except (FileNotFoundError, NotADirectoryError):
             return None
 
+    def open_entry(self, path: bytes) -> int:
+        """Return a descriptor for reading a file or directory. The caller closes it."""
+        with self.beside(path) as (directory, name):  # Without O_NONBLOCK, opening a pipe would wait.
+            return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
+
     def read(self, path: bytes) -> FileIO:
         """Open a regular file for reading."""
-        with self.beside(path) as (directory, name):  # Without O_NONBLOCK, opening a pipe would wait.
-            descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
+        descriptor = self.open_entry(path)
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             os.close(descriptor)
             raise OSError(errno.EINVAL, "it is no longer a regular file")

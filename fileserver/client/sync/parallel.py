@@ -33,7 +33,8 @@ async def for_each(
         try:
             await handle(path, meter)
         except (OSError, ClientError) as error:
-            if isinstance(error, ClientError) and not _concerns_one_file(error):
+            concerns_one_file = isinstance(error, OSError | BadRequestError) or error.reason is Reason.CONTENT_DAMAGED
+            if not concerns_one_file:
                 raise
             report.failed(path, reason_for(error))
             is_complete = False
@@ -43,10 +44,6 @@ async def for_each(
     large = [path for path, size_bytes in sizes.items() if size_bytes > SMALL_BYTES]
     await _run(attempt, (small, _SMALL_TASKS), (large, _LARGE_TASKS))
     return is_complete
-
-
-def _concerns_one_file(error: ClientError) -> bool:
-    return isinstance(error, OSError | BadRequestError) or error.reason is Reason.CONTENT_DAMAGED
 
 
 async def gathered(ask: Callable[[bytes], Awaitable[Result]], paths: Collection[bytes]) -> dict[bytes, Result]:

@@ -102,7 +102,6 @@ class Target:
                     yield file
                     permissions = self._inherit(file.fileno(), new)
                     status = self._set_metadata(file.fileno(), permissions, new.mtime_ns)
-                    self._check_metadata(status, permissions)
                     self._written_files += 1
                     joins_group = self._written_files > _FEW_FILES and self._is_flushed_with_top(status.st_dev)
                     if not joins_group:
@@ -233,7 +232,7 @@ class Target:
 
     def update(self, path: bytes, permissions: int | None, mtime_ns: int | None) -> bool:
         """Set the permissions and the time of a file or directory in place. Return whether that made a difference."""
-        with self._open_entry(path) as descriptor:
+        with _closing(self._directory.open_entry(path)) as descriptor:
             before = os.fstat(descriptor)
             if permissions is not None and is_directory(path):
                 # The local administrator has chosen the group of new files.
@@ -241,7 +240,6 @@ class Target:
             if permissions == stat.S_IMODE(before.st_mode):
                 permissions = None
             after = self._set_metadata(descriptor, permissions, None if mtime_ns == before.st_mtime_ns else mtime_ns)
-        self._check_metadata(after, permissions)
         self._unflushed.add(path)
         return (after.st_mode, after.st_mtime_ns) != (before.st_mode, before.st_mtime_ns)
 
@@ -252,11 +250,10 @@ class Target:
         if mtime_ns is not None:
             with self._optional("times"):
                 os.utime(descriptor, ns=(mtime_ns, mtime_ns))
-        return os.fstat(descriptor)
-
-    def _check_metadata(self, status: os.stat_result, permissions: int | None) -> None:
+        status = os.fstat(descriptor)
         if permissions is not None and permissions_of(status.st_mode) != permissions & ~stat.S_ISGID:
             self._warn_once("permissions", "the file system ignores them")
+        return status
 
     def _inherit(self, descriptor: int, new: Replacement) -> int | None:
         """Give a file the owner, group and access control list of the one that it replaces. Return its permissions."""
@@ -351,7 +348,7 @@ class Target:
             paths = [path for path in paths if path in elsewhere or parent_of(path) in elsewhere] if elsewhere else ()
         for path in paths:
             try:
-                with self._open_entry(path) as descriptor:
+                with _closing(self._directory.open_entry(path)) as descriptor:
                     _flush(descriptor)
             except PermissionError:  # Without the permission to read a directory, there is no other way.
                 os.sync()
@@ -379,14 +376,6 @@ class Target:
                     self._flush_errno = error.errno
             if self._flush_errno is not None:
                 raise OSError(self._flush_errno, os.strerror(self._flush_errno))
-
-    @contextmanager
-    def _open_entry(self, path: bytes) -> Iterator[int]:
-        with (
-            self._directory.beside(path) as (directory, name),
-            _closing(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)) as descriptor,
-        ):
-            yield descriptor
 
 
 def _initial(permissions: int | None) -> int:
