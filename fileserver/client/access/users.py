@@ -96,7 +96,7 @@ class AsyncUsers:
         Without a token, the user needs a certificate.
         """
         token = check_secret(token, is_key=False) if token is not None else random_token() if has_token else ""
-        settings = [*_permissions(read, write, admin), *_backup_permissions(backup, backup_keys), token_setting(token)]
+        settings = [*_permissions(read, write, admin, backup=backup, backup_keys=backup_keys), token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=False)
@@ -114,7 +114,7 @@ class AsyncUsers:
         requests_per_second: int | None = None,
     ) -> None:
         """Replace all permissions if any are given, and the limit if there is one."""
-        settings = _permissions(read, write, admin) + _backup_permissions(backup, backup_keys)
+        settings = _permissions(read, write, admin, backup=backup, backup_keys=backup_keys)
         if requests_per_second is not None:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=True)
@@ -282,23 +282,14 @@ def random_key() -> str:
     return secrets.token_hex(_KEY_BYTES)
 
 
-def _permissions(*levels: Prefixes) -> list[bytes]:
-    """Return the settings for the prefixes of each level."""
-    return [
-        b"%b %b" % (level, encode_prefix(prefix))
-        for level, prefixes in zip(LEVELS, levels, strict=True)
-        for prefix in _checked(prefixes)
-    ]
-
-
-def _backup_permissions(backup: bool, backup_keys: bool) -> list[bytes]:
-    return [BACKUP_KEYS] if backup_keys else [BACKUP] if backup else []
-
-
-def _checked(prefixes: Prefixes) -> Prefixes:
-    if isinstance(prefixes, str | bytes):
-        raise BadRequestError(f"the prefixes must be a list, such as [{prefixes!r}]")
-    return prefixes
+def _permissions(*levels: Prefixes, backup: bool, backup_keys: bool) -> list[bytes]:
+    """Return the settings for the prefixes of each level, and for backups."""
+    settings: list[bytes] = []
+    for level, prefixes in zip(LEVELS, levels, strict=True):
+        if isinstance(prefixes, str | bytes):
+            raise BadRequestError(f"the prefixes must be a list, such as [{prefixes!r}]")
+        settings += (b"%b %b" % (level, encode_prefix(prefix)) for prefix in prefixes)
+    return settings + ([BACKUP_KEYS] if backup_keys else [BACKUP] if backup else [])
 
 
 def token_setting(token: str, salt: bytes | None = None) -> bytes:
