@@ -24,18 +24,11 @@ from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.config.addresses import ip_of, is_loopback
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
 from raftnode.network.tls.names import certified_name
+from raftnode.network.tls.trial import Validity
 
 _PEM: Final = serialization.Encoding.PEM
 _NAME_BYTES_MAX: Final = 64
 _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
-
-
-class Validity(NamedTuple):
-    """The period of a certificate, in seconds since 1970."""
-
-    start: float
-    end: float
-
 
 LASTING: Final = Validity(*(datetime(year, 1, 1, tzinfo=UTC).timestamp() for year in (2020, 2200)))
 """For an authority, whose certificate every client has: it must not expire, or depend on one machine's clock."""

@@ -13,10 +13,11 @@ from typing import Final
 
 from fileserver.config import ClusterConfig
 from fileserver.host.durable_file import write_durably
-from fileserver.server.certificates.authority import Authority, Validity, hosts_of, own_files
+from fileserver.server.certificates.authority import Authority, hosts_of, own_files
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.tls.files import CertificateError, TlsFiles
+from raftnode.network.tls.trial import Validity
 
 RENEWAL_SHARE: Final = 1 / 3
 """A certificate is renewed when this share of its lifetime is left."""
@@ -40,7 +41,7 @@ def renew_if_due(config: ClusterConfig, server_id: int, now: float) -> bool:
     with suppress(CertificateError):
         validity = authority.validity_of(TlsFiles(files.cert).read().cert, hosts)
         # The upper limit applies after the lifetime was shortened, or a clock that was ahead was corrected.
-        if validity and RENEWAL_SHARE * lifetime < validity.end - now < (1 + BACKDATED_SHARE) * lifetime:
+        if validity and RENEWAL_SHARE * lifetime < validity.expires_at - now < (1 + BACKDATED_SHARE) * lifetime:
             return False
     issued = authority.issue(f"server-{server_id}", hosts, Validity(now - BACKDATED_SHARE * lifetime, now + lifetime))
     try:

@@ -36,8 +36,8 @@ class Check(Enum):
 class Validity(NamedTuple):
     """When a certificate is valid, in seconds since 1970."""
 
-    begins_at: int
-    expires_at: int
+    begins_at: float
+    expires_at: float
 
 
 @attrs.frozen(slots=True)

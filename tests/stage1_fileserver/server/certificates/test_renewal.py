@@ -8,9 +8,9 @@ import pytest
 
 from fileserver.config import local_cluster
 from fileserver.host.ports.tls import Encryption
-from fileserver.server.certificates.authority import Authority, Validity
+from fileserver.server.certificates.authority import Authority
 from fileserver.server.certificates.renewal import Renewal, renew_if_due
-from raftnode.network.tls.trial import try_certificate
+from raftnode.network.tls.trial import Validity, try_certificate
 
 pytestmark = pytest.mark.full
 
