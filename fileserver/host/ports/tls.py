@@ -69,7 +69,7 @@ class Encryption:
         return {port: (each.cert, each.key, each.ca) for port, each in contents.items()}
 
     @property
-    def expires_at(self) -> dict[str, int]:
+    def expires_at(self) -> dict[str, float]:
         """When each port's certificate or an authority that the port depends on expires, in seconds since 1970."""
         return {port: min(each.expires_at for each in self._validities(port)) for port in self._of_port}
 
@@ -195,13 +195,11 @@ class _Certificates:
             return False
         try:
             contents = files.read()
-            if contents == self.trial.contents:
-                self.refusal = None
-                return False
-            try:
-                self._switch_to(contents)
-            except OSError as error:  # OpenSSL reads from files, and the process may have too many open.
-                raise CertificateError("cert", f"{files.cert} can't be tried: {error.strerror or error}") from error
+            if has_changed := contents != self.trial.contents:
+                try:
+                    self._switch_to(contents)
+                except OSError as error:  # OpenSSL reads from files, and the process may have too many open.
+                    raise CertificateError("cert", f"{files.cert} can't be tried: {error.strerror or error}") from error
         except CertificateError as error:
             self.refusal = re.sub(r"\S*/", "", error.why)
             reported, self._reported = self._reported, (self._stamp, error.why)
@@ -209,7 +207,7 @@ class _Certificates:
                 raise
             return False
         self.refusal = None
-        return True
+        return has_changed
 
     def _switch_to(self, contents: TlsContents) -> None:
         trials = self._try(contents)
