@@ -199,18 +199,12 @@ class GatewayProcess:
         _log.info("started the web process", extra={"pid": process.pid})
         self._process, self._is_serving = process, False
         has_ended = False
-
-        async def converse(scope: trio.CancelScope) -> None:
-            nonlocal has_ended
-            with contained("answering the gateway"):
-                await self._converse(channel)
-            has_ended = True
-            scope.cancel()
-
         try:
             async with channel, trio.open_nursery() as nursery:
-                nursery.start_soon(converse, nursery.cancel_scope)
-                await self._watch(connections)
+                nursery.start_soon(self._watch, connections, nursery.cancel_scope)
+                with contained("answering the gateway"):
+                    await self._converse(channel)
+                has_ended = True
                 nursery.cancel_scope.cancel()
         finally:
             if not has_ended:
@@ -239,15 +233,16 @@ class GatewayProcess:
             raise
         return process, trio.SocketStream(trio.socket.from_stdlib_socket(ours))
 
-    async def _watch(self, connections: trio.Nursery) -> None:
-        """Stand in whenever the gateway is silent. Return when it has been silent for too long."""
+    async def _watch(self, connections: trio.Nursery, conversation: trio.CancelScope) -> None:
+        """Stand in whenever the gateway is silent. Cancel the conversation when it has been silent for too long."""
         while True:
             if await self._is_silent(SILENCE_SECONDS if self._is_serving else START_SECONDS):
                 _log.warning("the web process doesn't respond")
                 async with self._standing_in("the gateway doesn't respond", connections):
                     if await self._is_silent(HANG_SECONDS):
-                        return
+                        break
                 _log.info("the web process responds again")
+        conversation.cancel()
 
     async def _is_silent(self, seconds: float) -> bool:
         """Wait for a heartbeat; return whether none has come within ``seconds``.
