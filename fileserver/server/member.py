@@ -136,7 +136,7 @@ async def open_member(
         store,
         blobs,
         runtime,
-        _wall_us,
+        wall_us=lambda: time.time_ns() // 1000,
         certificates=encryption.status,
         duplicates=transport.duplicates,
         rivals=transport.rivals,
@@ -255,7 +255,3 @@ def _link_address(address: Address) -> links.Address:
 def _log_event(event: str, **details: object) -> None:
     """Log what the node reports: as a warning if it says why something is wrong."""
     (_log.warning if "why" in details else _log.info)(event, extra=details)
-
-
-def _wall_us() -> int:
-    return time.time_ns() // 1000

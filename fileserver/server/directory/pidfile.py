@@ -109,13 +109,11 @@ def signal_holder(path: Path, number: int) -> int | None:
     Raises:
         OSError: the holder belongs to another user.
     """
-    process_id = holder(path) if is_held(path) else None
-    if process_id is not None:
-        try:
+    with suppress(ProcessLookupError):
+        if is_held(path) and (process_id := holder(path)) is not None:
             os.kill(process_id, number)
-        except ProcessLookupError:
-            return None
-    return process_id
+            return process_id
+    return None
 
 
 def _has_open(process_id: int, path: Path) -> bool:

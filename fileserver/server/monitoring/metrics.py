@@ -167,11 +167,9 @@ class Metrics(Collector):
 
     def _space_metrics(self) -> Iterator[Metric]:
         snapshot, memory, disk = self._storage.snapshots.latest, self._backend.memory, self._backend.disk
-        yield _gauge("quintet_log_bytes", "The size of the log on disk.", self._storage.log_bytes)
-        yield _gauge(
-            "quintet_snapshot_bytes", "The size of the newest snapshot.", snapshot.size_bytes if snapshot else 0
-        )
         for name, what, size_bytes in (
+            ("quintet_log_bytes", "The size of the log on disk.", self._storage.log_bytes),
+            ("quintet_snapshot_bytes", "The size of the newest snapshot.", snapshot.size_bytes if snapshot else 0),
             ("quintet_memory_free_bytes", "Memory that this server can still use.", memory.free_bytes),
             ("quintet_memory_reserve_bytes", "With less free memory, changes are refused.", memory.reserve_bytes),
             ("quintet_disk_free_bytes", "Free space on the disk of this server's data.", disk.free_bytes),
