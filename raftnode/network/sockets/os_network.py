@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import os
 import socket
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -40,6 +41,8 @@ _BACKLOG = 128
 _READY_MAX = 1024
 """Most links to report at once; the others follow."""
 _answers: Final[dict[Address, Sequence[tuple[Any, ...]]]] = {}
+_limiters: Final[dict[Address, trio.CapacityLimiter]] = defaultdict(lambda: trio.CapacityLimiter(1))
+"""One lookup at a time for each address, so that those which hang don't use up the threads that the disk needs."""
 
 
 class TcpLink:
@@ -227,8 +230,7 @@ async def _look_up(address: Address) -> Sequence[tuple[Any, ...]]:
         with suppress(socket.gaierror):  # An IP address needs no thread.
             return socket.getaddrinfo(*address, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         with trio.move_on_after(ATTEMPT_SECONDS if address in _answers else math.inf):
-            # Abandoned lookups mustn't use up the default limiter, which the disk needs.
-            await run_in_thread(ask, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
+            await run_in_thread(ask, abandon_on_cancel=True, limiter=_limiters[address])
     except UnicodeError as why:
         raise OSError(f"{address.host!r} is not a valid host name") from why
     return _answers[address]

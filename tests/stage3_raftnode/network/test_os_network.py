@@ -210,6 +210,7 @@ async def test_lookups_that_hang_leave_threads_for_the_disk(name_server):
         name_server.point_to(server)
         assert [await reached_by("silent.test") for _ in range(3)] == ["127.0.0.2"] * 3
     assert await trio.to_thread.run_sync(abs, -1) == 1
+    assert name_server.waiting <= 1
 
 
 async def test_an_address_that_does_not_answer_does_not_hide_the_next_one(name_server) -> None:
