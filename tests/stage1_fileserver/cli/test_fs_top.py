@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import socket
+import subprocess
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing
@@ -18,6 +20,7 @@ from rich.cells import cell_len
 from fileserver.cli.fs_commands.admin.top_table import screen_of
 from fileserver.client import Client
 from fileserver.host.monitoring.top import RATES, combine
+from tests.support.clusters import program_command, program_environment
 from tests.support.mounts import until
 from tests.support.programs import invoke, one_line
 from tests.support.s3_clients import s3_client
@@ -104,6 +107,20 @@ def test_names_stay_text(site: tuple[Server, dict[str, str]]) -> None:
 def test_others_than_admins_get_one_line(site: tuple[Server, dict[str, str]]) -> None:
     done = top(site, user="anna")
     assert (done.returncode, "permission" in one_line(done)) == (2, True)
+
+
+@pytest.mark.full
+def test_under_nohup_a_hangup_does_not_end_it(site: tuple[Server, dict[str, str]]) -> None:
+    options = ("--servers", site[0].servers[0], "--user", "root", "top", "--interval", "0.1s")
+    environment = {**program_environment(), "QUINTET_TOKEN": site[1]["root"]}
+    command = ["nohup", *program_command("fs", *options)]
+    with subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline()
+        process.send_signal(signal.SIGHUP)
+        later = [process.stdout.readline() for _ in range(60)]
+        process.terminate()
+        process.communicate()
+    assert (all(later), process.returncode) == (True, 0)
 
 
 @pytest.mark.parametrize("size", [(80, 24), (30, 12), (1, 1)])

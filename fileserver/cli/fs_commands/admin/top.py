@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import shutil
-import signal
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 import click
 
-from fileserver.cli.common import warn
+from fileserver.cli.common import ended_as_by_interrupt, warn
 from fileserver.cli.fs_commands.admin.delegation import valid_everywhere
 from fileserver.cli.fs_commands.admin.top_table import screen_of
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -54,7 +52,8 @@ def top(
     is_live = is_terminal(sys.stdout) and not (once or as_json)
     repeats = not once and (is_live or interval is not None)
     cluster.act_as_admin()
-    with _ending_in_order(), cluster.connected() as client, ExitStack() as stack:
+    # A signal ends the block instead of the process, so that a temporary admin is removed.
+    with suppress(KeyboardInterrupt), ended_as_by_interrupt(), cluster.connected() as client, ExitStack() as stack:
         members = _members(cluster, client, stack)
         while True:
             picture = _ask(members)
@@ -75,15 +74,6 @@ def top(
             if not repeats:
                 return
             time.sleep(interval or 2)
-
-
-@contextmanager
-def _ending_in_order() -> Iterator[None]:
-    """Let signals end the ``with`` block instead of the process, so that a temporary admin is removed."""
-    with ExitStack() as stack, suppress(KeyboardInterrupt):
-        for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            stack.callback(signal.signal, each, signal.signal(each, signal.default_int_handler))
-        yield
 
 
 def _members(cluster: ClusterAccess, client: Client, stack: ExitStack) -> Members:
