@@ -12,7 +12,7 @@ Telnet's options are skipped in request lines. Content is never changed.
 from __future__ import annotations
 
 import re
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from fileserver.model import commands
 from fileserver.model.commands import Proposal, RequestId, Write
@@ -34,21 +34,6 @@ _CRLF: Final = b"\r\n"
 _ATTRIBUTES: Final = b"attributes "
 _LINE_BYTES_SEARCHED: Final = LINE_BYTES_MAX + len(_CRLF)
 _NO_CHANGE_FOLLOWS: Final = "attributes must be followed by write, cas or copy"
-_TakesAttributes: TypeAlias = (
-    Write
-    | commands.Cas
-    | commands.Patch
-    | commands.Truncate
-    | commands.SetAttributes
-    | commands.Copy
-    | commands.CopyVersion
-    | commands.ImportFile
-    | commands.ImportVersion
-    | commands.BeginUpload
-    | commands.PutPart
-    | commands.CopyPart
-    | commands.CompleteUpload
-)
 _match_plain: Final = re.compile(
     rb"""(?:
         read[ ]([!-~]{1,1024})
@@ -310,8 +295,7 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
         return request
     if isinstance(details, BadRequest):
         return details
-    command = request.commands[-1] if isinstance(request, Proposal) else None
-    if not isinstance(request, Proposal) or not isinstance(command, _TakesAttributes):
+    if not isinstance(request, Proposal) or not hasattr(command := request.commands[-1], "attributes"):
         return BadRequest(_NO_CHANGE_FOLLOWS, False)
     try:
         attributes = with_flags(flags_of(command.attributes), parse_attributes(bytes_of(details.content)))
