@@ -82,16 +82,13 @@ def _new_user(word: bytes) -> bytes:
     return _client_name(word)
 
 
-def _upload_id(word: bytes) -> bytes:
-    if not is_upload_id(word):
-        raise LineError("the id of an upload has up to 64 letters, digits, hyphens and underscores")
-    return word
+def _matching(is_valid: Callable[[bytes], object], complaint: str) -> Field:
+    def parse(word: bytes) -> bytes:
+        if not is_valid(word):
+            raise LineError(complaint)
+        return word
 
-
-def _lease(word: bytes) -> bytes:
-    if not is_lease(word):
-        raise LineError("a lease has up to 64 printable ASCII characters")
-    return word
+    return Field(parse, _same)
 
 
 def _quota_prefix(word: bytes) -> bytes:
@@ -176,9 +173,9 @@ COUNT: Final = _number("the first byte or the count")
 OFFSET: Final = _number("the offset")
 SIZE: Final = _number("the size")
 SECONDS: Final = _number("the number of seconds")
-UPLOAD: Final = Field(_upload_id, _same)
+UPLOAD: Final = _matching(is_upload_id, "the id of an upload has up to 64 letters, digits, hyphens and underscores")
 IDENTITY: Final = _number("the identity")
-LEASE: Final = Field(_lease, _same)
+LEASE: Final = _matching(is_lease, "a lease has up to 64 printable ASCII characters")
 PART: Final = _number("the number of the part")
 REVISION: Final = _number("the revision")
 SERVER_ID: Final = _number("the id of the server")
