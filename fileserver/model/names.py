@@ -52,11 +52,7 @@ def path_of(name: Name) -> bytes:
     if _PERCENT not in name:
         return name
     path = name.replace(b"%20", b" ")  # Most names have no other escapes.
-    return _ESCAPE.sub(_unescape, name) if _PERCENT in path else path
-
-
-def _unescape(escape: re.Match[bytes]) -> bytes:
-    return unquote_to_bytes(escape[0])
+    return _ESCAPE.sub(lambda escape: unquote_to_bytes(escape[0]), name) if _PERCENT in path else path
 
 
 def is_too_long(name: Name) -> bool:

@@ -21,8 +21,6 @@ class AbortedAt:
     name: Name
 
 
-_Explanation = tuple[Reason, tuple[int | str, ...]]
-
 _match_error: Final = re.compile(
     rb"""ERR_(?:
         (?P<not_found>FILE_NOT_FOUND|VERSION[ ](?P<current>\d{1,20}))(?:[ ](?P<name>[^ ]+))?
@@ -109,7 +107,7 @@ def _explained(word: bytes, retry_seconds: bytes | None, text: str) -> Error:
     return kind(*_explanation(text))
 
 
-def _explanation(text: str) -> _Explanation:
+def _explanation(text: str) -> tuple[Reason, tuple[int | str, ...]]:
     if text in _PLAIN:
         return _PLAIN[text], ()
     for reason, match_details in _templates():

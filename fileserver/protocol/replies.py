@@ -235,12 +235,10 @@ def encode_stream(
             case answers.DumpHead():
                 encode_files = partial(encode_files, with_origins=item.has_origins)
                 yield encode_dump_head(item)
-            case answers.LostFile() | answers.Fingerprints():
-                yield (
-                    encode_lost_file(item.name)
-                    if isinstance(item, answers.LostFile)
-                    else b"FINGERPRINTS %b\r\n" % item.packed,
-                )
+            case answers.LostFile():
+                yield (encode_lost_file(item.name),)
+            case answers.Fingerprints():
+                yield (b"FINGERPRINTS %b\r\n" % item.packed,)
             case answers.FilePage() if isinstance(query, Dump):
                 is_checking = query.skips_lost and not item.files
                 yield (CHECKING,) if is_checking else encode_files(item)
@@ -277,8 +275,10 @@ def _encode_instant(found: answers.FoundInstant) -> Sequence[bytes]:
 
 def _lines_of(page: _Page, *, with_details: bool) -> bytes:
     match page:
+        case answers.FilePage(files, clock_us) if with_details:
+            return b"".join([encode_entry(name, file, clock_us, with_renamed=False) + b"\n" for name, file in files])
         case answers.FilePage():
-            return _entry_lines(page) if with_details else encode_listed_files(page)
+            return encode_listed_files(page)
         case answers.EventPage(events, clock_us):
             return b"".join([_log_line(event, clock_us) for event in events])
         case answers.VersionPage(versions, clock_us):
@@ -311,10 +311,6 @@ def encode_listed_files(page: answers.FilePage) -> bytes:
             for name, (version, deadline_us, size, _, _, _, _) in page.files
         ]
     )
-
-
-def _entry_lines(page: answers.FilePage) -> bytes:
-    return b"".join([encode_entry(name, file, page.clock_us, with_renamed=False) + b"\n" for name, file in page.files])
 
 
 def _details(file: File) -> bytes:
