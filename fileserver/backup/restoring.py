@@ -15,7 +15,6 @@ import time
 from bisect import bisect_right, insort
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
-from functools import partial
 from itertools import islice, starmap
 from typing import Final, TypeAlias
 
@@ -78,8 +77,7 @@ class Tally:
     def missing_in(self, status: ServerStatus) -> tuple[int, int]:
         """Return how many files and kept versions a new cluster lacks, not counting files that may have expired."""
         files = self.lasting_files + (self.expiring_files if status.clock < self.shortest_exptime else 0)
-        kept_versions = status.space.kept_versions
-        return max(files - status.files, 0), max(self.kept_versions - kept_versions, 0)
+        return max(files - status.files, 0), max(self.kept_versions - status.space.kept_versions, 0)
 
 
 @attrs.frozen
@@ -159,7 +157,7 @@ def restore(client: Client, place: Place, progress: Progress, *, salvages: bool 
 
 
 def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
-    backup, read = _check(source), source.dump
+    backup = _check(source)
     settings = backup.settings
     if backup.has_origins or settings.rule_set or settings.rows or settings.has_new_users:
         _require_upgraded(status_of(client))
@@ -173,7 +171,7 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
                 run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
         for is_wanted in _passes(backup, {*backup.lost_versions}):
-            _send_files(Sender(client, progress), read, partial(_imports, is_wanted=is_wanted))
+            _send_files(Sender(client, progress), source, is_wanted)
         files, versions = _missing(client, backup.tally)
         backup = _without_passed_dates(backup, time.time_ns() // 1000)
         _end(client, name, _with_jump(backup, resumed_at))
@@ -255,22 +253,20 @@ def _end(client: Client, name: bytes, settings: ClusterSettings) -> None:
             raise
 
 
-def _send_files(
-    sender: Sender, read: Callable[[], DumpedFiles], imports: Callable[[DumpedFiles], Iterator[Change]]
-) -> None:
+def _send_files(sender: Sender, source: OpenBackup, is_wanted: _Filter) -> None:
     """Send all files. Read a large one again if its server fails."""
     failures = Counter[int]()
     while True:
-        dump = read()
+        dump = source.dump()
         try:
-            return sender.send_all(islice(imports(dump), sender.count, None), dump.pieces)
+            return sender.send_all(islice(_imports(dump, is_wanted), sender.count, None), dump.pieces)
         except Interrupted:
             failures[sender.count] += 1
             if failures[sender.count] == _ATTEMPTS:
                 raise
 
 
-def _imports(dump: DumpedFiles, *, is_wanted: _Filter) -> Iterator[Change]:
+def _imports(dump: DumpedFiles, is_wanted: _Filter) -> Iterator[Change]:
     """Return the commands that load a dump."""
 
     def command(name: Name, file: File) -> Change:
