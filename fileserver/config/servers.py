@@ -34,8 +34,7 @@ class ServerConfig:
     @property
     def addresses(self) -> dict[str, Address]:
         """All addresses, by their keys in the file."""
-        addresses = {"client": self.client, "http": self.http, "peer": self.peer}
-        return addresses | {key: each for key, each in (("memcached", self.memcached), ("s3", self.s3)) if each}
+        return {port: address for port in PORTS if (address := getattr(self, port))}
 
     def to_document(self) -> dict[str, Any]:
         """Return the object that stands for the server in JSON."""
@@ -74,8 +73,7 @@ def server_with_ports(server_id: int, host: str, port: int, key: str) -> ServerC
     addresses = (
         parse_address(key, f"{bracketed}:{each}") for each in (port, port + HTTP_PORT_OFFSET, port + PEER_PORT_OFFSET)
     )
-    client, http, peer = addresses
-    return ServerConfig(server_id, client, http, peer)
+    return ServerConfig(server_id, *addresses)
 
 
 def parse_server_id(key: str, value: Any) -> int:
