@@ -99,11 +99,9 @@ class RefusedClients:
         if len(self._sockets) == REFUSED_MAX:
             self._sockets.popleft()[1].close()
         self._sockets.append((now, client))
-        try:
+        with suppress(OSError):  # The client has disconnected already.
             client.send(reply)
             client.shutdown(socket.SHUT_WR)
-        except OSError:  # The client has disconnected already.
-            pass
 
     def close(self, until: float) -> None:
         """Close the sockets of clients refused by that time."""

@@ -11,7 +11,7 @@ import math
 import socket
 import ssl
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -86,7 +86,7 @@ class TlsAcceptor:
             client.close()
             return
         self.waiting[client.fileno()] = address
-        self._waiting_room.call(self._waiting_room.enter, client, listener_fd)
+        self._waiting_room.start(self._waiting_room.receive, client, listener_fd)
 
     def refuse(self, client: socket.socket, listener_fd: int, reply: bytes) -> bool:
         """Take over a client that is over a limit, and send it the reply after a handshake.
@@ -95,7 +95,7 @@ class TlsAcceptor:
         """
         if listener_fd not in self.ports or self._waiting_room is None or not self._refusals.acquire(blocking=False):
             return False
-        self._waiting_room.call(self._waiting_room.refuse, client, listener_fd, reply, self._refusals.release)
+        self._waiting_room.start(self._waiting_room.refuse, client, listener_fd, reply, self._refusals.release)
         return True
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -156,7 +156,7 @@ class TlsAcceptor:
 
 @attrs.define(eq=False)
 class _WaitingRoom:
-    """Clients before or during their handshake. Only `call` may be used by other threads."""
+    """Clients before or during their handshake. Only `call` and `start` may be used by other threads."""
 
     _ports: Mapping[int, TlsPort]
     _nursery: trio.Nursery
@@ -166,13 +166,9 @@ class _WaitingRoom:
     _silent: set[trio.CancelScope] = attrs.field(factory=set, init=False)  # Waits for the first byte of a client.
     _is_silence_over: bool = attrs.field(default=False, init=False)
 
-    def enter(self, client: socket.socket, listener_fd: int) -> None:
-        """Take over the socket of a new client."""
-        self._nursery.start_soon(self._receive, client, listener_fd)
-
-    def refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:
-        """Take over the socket of a client that only gets this reply."""
-        self._nursery.start_soon(self._refuse, client, listener_fd, reply, done)
+    def start(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
+        """Start a task in this thread."""
+        self.call(self._nursery.start_soon, task, *arguments)
 
     def end_silence(self) -> None:
         """Wait no longer for clients that have sent nothing."""
@@ -184,8 +180,8 @@ class _WaitingRoom:
         """Send everybody away."""
         self._nursery.cancel_scope.cancel()
 
-    async def _receive(self, client: socket.socket, listener_fd: int) -> None:
-        """Find out whether a client uses TLS, and if so, shake hands."""
+    async def receive(self, client: socket.socket, listener_fd: int) -> None:
+        """Take over the socket of a new client, find out whether it uses TLS, and if so, shake hands."""
         port = self._ports[listener_fd]
         why_not = ""
         try:
@@ -204,7 +200,8 @@ class _WaitingRoom:
             raise
         self._leave(client, listener_fd, None if port.allow_plain else NEEDS_TLS, why_not)
 
-    async def _refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:
+    async def refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:
+        """Take over the socket of a client that only gets this reply."""
         try:
             with contained("refusing a client"), client, suppress(OSError), trio.move_on_after(_FAREWELL_SECONDS):
                 connection: socket.socket | TlsSocket = client
