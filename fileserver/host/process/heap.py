@@ -19,10 +19,10 @@ class _Statistics(ctypes.Structure):
     _fields_ = tuple((name, ctypes.c_size_t) for name in _FIELDS.split())
 
 
-def _set_option(option: int, value: int) -> None:
-    mallopt = getattr(_LIBRARY, "mallopt", None)
-    if mallopt is not None:
-        mallopt(option, value)
+def _call(name: str, *arguments: object) -> None:
+    function = getattr(_LIBRARY, name, None)
+    if function is not None:
+        function(*arguments)
 
 
 def use_one_arena() -> None:
@@ -31,13 +31,13 @@ def use_one_arena() -> None:
     With an arena for each thread, the memory with which a worker has read the log at startup stays with the process.
     Separate arenas let threads allocate in parallel, which Python threads hardly ever do.
     """
-    _set_option(_M_ARENA_MAX, 1)
+    _call("mallopt", _M_ARENA_MAX, 1)
 
 
 def reuse_buffers() -> None:
     """Keep large buffers when they are freed. Otherwise the kernel maps and zeroes pages for each piece of a file."""
-    _set_option(_M_MMAP_THRESHOLD, 2 << 20)
-    _set_option(_M_TRIM_THRESHOLD, 64 << 20)
+    _call("mallopt", _M_MMAP_THRESHOLD, 2 << 20)
+    _call("mallopt", _M_TRIM_THRESHOLD, 64 << 20)
 
 
 def reusable_bytes() -> int:
@@ -51,6 +51,4 @@ def reusable_bytes() -> int:
 
 def return_to_system() -> None:
     """Give free pages back to the system. By itself, the library only does so at the end of the heap."""
-    malloc_trim = getattr(_LIBRARY, "malloc_trim", None)
-    if malloc_trim is not None:
-        malloc_trim(ctypes.c_size_t(0))
+    _call("malloc_trim", ctypes.c_size_t(0))
