@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from itertools import starmap
 from mmap import mmap
-from typing import Any, Final, TypeGuard, cast
+from typing import Any, Final, TypeGuard, TypeVar, cast
 
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
@@ -86,6 +87,8 @@ from fileserver.model.keeping.kept import At, RuleState
 from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Log, Read, ReadRange, Stat
 from fileserver.model.values import replace
 
+T = TypeVar("T")
+_FileQuery = TypeVar("_FileQuery", bound=Read | ReadRange | Info)
 PAGE_FILES: Final = 1000
 
 
@@ -111,11 +114,7 @@ class Operations:
     ) -> File:
         """Return a file with its content; with ``version``, as that change left it."""
         query = _read_query(name, version, offset, length)
-        if at is None:
-            reply = await self.session.call(query)
-        else:
-            async with self._file_at(query.name, at, version) as then:
-                reply = await self.session.call(replace(query, version=then))
+        reply = await (self.session.call(query) if at is None else self._send_at(self.session.call, query, at))
         file = reply.file if isinstance(reply, Excerpt) else expect(Contents, reply).file
         content = reply.content if isinstance(reply, Excerpt) else file.content
         return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(content))
@@ -132,11 +131,8 @@ class Operations:
     ) -> File:
         """Write a file's content to a binary file object, in constant memory, and return the file without it."""
         query = _read_query(name, version, offset, length)
-        if at is None:
-            found = await download(self.session, query, file)
-        else:
-            async with self._file_at(query.name, at, version) as then:
-                found = await download(self.session, replace(query, version=then), file)
+        send = partial(download, self.session, file=file)
+        found = await (send(query) if at is None else self._send_at(send, query, at))
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
 
     async def exists(self, name: bytes | str) -> bool:
@@ -230,11 +226,8 @@ class Operations:
     async def info(self, name: bytes | str, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
         query = Info(encode_name(name))
-        if at is None:
-            details = expect(Details, await self.session.call(query))
-        else:
-            async with self._file_at(query.name, at) as then:
-                details = expect(Details, await self.session.call(replace(query, version=then)))
+        reply = await (self.session.call(query) if at is None else self._send_at(self.session.call, query, at))
+        details = expect(Details, reply)
         return described(details.name, details.file)
 
     async def share(
@@ -397,13 +390,13 @@ class Operations:
                 listed = files_in(await self.session.call(replace(query, at=version, with_details=True)))
         return [each for each in listed if each[0] != start][:limit]
 
-    @asynccontextmanager
-    async def _file_at(self, name: bytes, at: When, version: int | None = None) -> AsyncIterator[At]:
-        """Yield what a query about a file has in place of a version, and explain a GoneError of the block."""
-        if version is not None:
+    async def _send_at(self, send: Callable[[_FileQuery], Awaitable[T]], query: _FileQuery, at: When) -> T:
+        """Send a query about a file as it was at an instant, and explain a GoneError."""
+        if query.version is not None:
             raise ValueError("pass either version or at, not both")
-        async with explaining_gaps(self.session, name, at, is_prefix=False):
-            yield At(await version_at(self.session, name, at, is_prefix=False))
+        async with explaining_gaps(self.session, query.name, at, is_prefix=False):
+            then = At(await version_at(self.session, query.name, at, is_prefix=False))
+            return await send(replace(query, version=then))
 
     async def _purge(self, command: Purge) -> int:
         from fileserver.client.history.purging import purge_fully  # noqa: PLC0415 - few need it
