@@ -74,13 +74,10 @@ class Download(Loan):
     """
 
     item: Item
-
-    def __init__(self, connection: Connection, silence_seconds: float, release: Release) -> None:
-        super().__init__(connection, silence_seconds, release)
-        self.streamed_bytes = 0
-        """How much of the current item's content has yet to arrive. Unless this is 0 at first, `item` has none."""
-        self._inline = b""  # The content that came within the current item, until it is read.
-        self._has_more_items = True
+    streamed_bytes = 0
+    """How much of the current item's content has yet to arrive. Unless this is 0 at first, `item` has none."""
+    _inline = b""  # The content that came within the current item, until it is read.
+    _has_more_items = True
 
     @classmethod
     async def begin(cls, connection: Connection, query: Request, silence_seconds: float, release: Release) -> Self:
