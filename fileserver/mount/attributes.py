@@ -36,7 +36,8 @@ class Metadata(NamedTuple):
 
 def metadata_in(attributes: Mapping[str, str], date_ns: int, options: MountOptions, *, is_directory: bool) -> Metadata:
     """Return the metadata of a file whose content has this date. Malformed attributes count as missing."""
-    mtime_ns, ctime_ns, atime_ns = (_time(attributes, key) for key in (MTIME_ATTRIBUTE, _CTIME, _ATIME))
+    times = (attributes.get(key, "") for key in (MTIME_ATTRIBUTE, _CTIME, _ATIME))
+    mtime_ns, ctime_ns, atime_ns = map(metadata.parse_mtime, times)
     if mtime_ns is None:  # An append or another protocol has changed the content, perhaps after the ctime was stored.
         mtime_ns, ctime_ns = date_ns, max(date_ns, ctime_ns or 0)
     mode = _mode(attributes, is_directory=is_directory)
@@ -57,10 +58,6 @@ def _mode(attributes: Mapping[str, str], *, is_directory: bool) -> int:
         return mode
     usual = stat.S_IFDIR | USUAL_DIRECTORY_PERMISSIONS if is_directory else _USUAL_FILE_MODE
     return metadata.mode_in(attributes, is_folder=is_directory) or usual
-
-
-def _time(attributes: Mapping[str, str], key: str) -> int | None:
-    return metadata.parse_mtime(attributes[key]) if key in attributes else None
 
 
 def _number(attributes: Mapping[str, str], key: str, default: int) -> int:

@@ -66,24 +66,21 @@ class Coherence:
 
     async def follow(self) -> None:
         """Pass on events until cancelled. Caches aren't used while the watch can't prove that it works."""
+        driver, answers = self._remote.driver, self._answers
         try:
-            await self._follow()
+            while True:
+                try:
+                    await self._watcher.receive(driver.now() + _CONFIRM_SECONDS)
+                except ClientError as error:
+                    if isinstance(error, DeniedError):
+                        self._report_denial(error)
+                    await driver.sleep(_CONFIRM_SECONDS)
+                self._take_events()
+                answers.trusted_until = max(answers.trusted_until, self.confirmed_at + _TRUST_SECONDS)
+                self._update_trust()
         except Exception:
             self._nodes.doubt_all()  # An event may have been lost, and this may be called again.
             raise
-
-    async def _follow(self) -> None:
-        driver, answers = self._remote.driver, self._answers
-        while True:
-            try:
-                await self._watcher.receive(driver.now() + _CONFIRM_SECONDS)
-            except ClientError as error:
-                if isinstance(error, DeniedError):
-                    self._report_denial(error)
-                await driver.sleep(_CONFIRM_SECONDS)
-            self._take_events()
-            answers.trusted_until = max(answers.trusted_until, self.confirmed_at + _TRUST_SECONDS)
-            self._update_trust()
 
     def _report_denial(self, error: DeniedError) -> None:
         """Say once why the whole folder is denied, since programs see only the error number."""

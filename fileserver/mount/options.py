@@ -8,10 +8,6 @@ from datetime import datetime
 from typing import NamedTuple
 
 
-def ignore(_line: str) -> None:
-    """Report nothing."""
-
-
 class MountOptions(NamedTuple):
     """The settings of one mount."""
 
@@ -32,5 +28,5 @@ class MountOptions(NamedTuple):
     spool_directory: str | None = None
     """Where unsaved writes are kept; None for the system's temporary directory."""
     date_ns: Callable[[], int] = time.time_ns
-    report: Callable[[str], None] = ignore
+    report: Callable[[str], None] = lambda _line: None
     """Takes a line for the operator, since an error number can't explain much."""
