@@ -233,16 +233,16 @@ class Tree:
         old, new = source + b"/", _checked(target + b"/")
         if new.startswith(old):
             raise failure(errno.EINVAL)
-        replaced = await self._ask(target)
-        if replaced is not None:
+        vacate: list[TransactionCommand] = [Check(target, 0)]
+        if (replaced := await self._ask(target)) is not None:
             await self._existing(source)
-        if replaced is not None and not may_replace:
-            raise failure(errno.EEXIST)
-        if replaced is not None and replaced[0] == target:
-            raise failure(errno.ENOTDIR)
-        if replaced is not None and (not replaced[1].version or old.startswith(new)):
-            raise failure(errno.ENOTEMPTY)
-        vacate: list[TransactionCommand] = [Check(target, 0), Delete(new)] if replaced else [Check(target, 0)]
+            if not may_replace:
+                raise failure(errno.EEXIST)
+            if replaced[0] == target:
+                raise failure(errno.ENOTDIR)
+            if not replaced[1].version or old.startswith(new):
+                raise failure(errno.ENOTEMPTY)
+            vacate.append(Delete(new))
         vacate.append(CheckPrefix(new, False))
         try:
             version = await self._commit([CheckPrefix(old, True), *vacate, RenameAll(old, new)], left, entered)
