@@ -26,7 +26,7 @@ class Lookup:
     names: tuple[Name, ...]
     reply: Callable[[Sequence[File | None], int], Reply | Step]
     """Gets the files, or None for those that don't exist, and the cluster clock."""
-    rest: Callable[[], Lookup | Immediate] | None = None
+    rest: Callable[[], Lookup] | None = None
     """Returns the next part of a request that has too many keys for one step. An error ends the request."""
     keys_bytes: int = 0
     """Roughly how much memory the keys of the whole request take, if it has several."""

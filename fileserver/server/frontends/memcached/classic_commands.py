@@ -124,14 +124,11 @@ def _get(with_cas: bool, words: Words, _: float) -> Call:
     return _get_page(with_cas, keys, sum(map(len, keys)) + len(keys) * _KEY_OVERHEAD_BYTES, 0)
 
 
-def _get_page(with_cas: bool, keys: Words, keys_bytes: int, start: int) -> Lookup | Immediate:
+def _get_page(with_cas: bool, keys: Words, keys_bytes: int, start: int) -> Lookup:
     """Return the step that looks up some of the keys. All of them take ``keys_bytes`` of memory."""
     stop = start + KEYS_AT_ONCE
     page = keys[start:stop]
-    try:
-        names = tuple(map(name_of, page))
-    except BadLine as error:
-        return Immediate(error.reply)
+    names = tuple(map(name_of, page))
     if stop >= len(keys):
         return Lookup(names, partial(_values, page, with_cas, END), None, keys_bytes)
     rest = partial(_get_page, with_cas, keys, keys_bytes, stop)

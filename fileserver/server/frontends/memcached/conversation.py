@@ -213,16 +213,11 @@ class MemcachedConversation(Conversation[Call]):
     def _answer(self, call: Call) -> output.Reply | None:
         if isinstance(call, Lookup):  # A class pattern would be slower.
             return self._look_up(call)
-        match call:
-            case ChangeCall():
-                reply = self._sign_in_or_store(call)
-                return b"" if reply and call.is_silent else reply
-            case Statistics():
-                return self._statistics()
-            case Immediate():
-                return call.reply
-            case _:
-                assert_never(call)
+        if isinstance(call, Statistics):
+            return self._statistics()
+        assert isinstance(call, ChangeCall), "immediate replies wait for no barrier"
+        reply = self._sign_in_or_store(call)
+        return b"" if reply and call.is_silent else reply
 
     def _look_up(self, lookup: Lookup) -> output.Reply | None:
         found = self._service.answer(self, ReadMany(lookup.names))
