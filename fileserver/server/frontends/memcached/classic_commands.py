@@ -210,8 +210,9 @@ def _flush(last_version: int, is_silent: bool) -> ChangeCall:
 # Commands without keys
 
 
-def _version(_words: Words, _: float) -> Call:
-    return Immediate(b"VERSION %b\r\n" % VERSION)
+def always(call: Immediate) -> Parse:
+    """Return the parser of a command that ignores its arguments."""
+    return lambda _words, _now: call
 
 
 def _set_option(words: Words, _: float) -> Call:
@@ -229,10 +230,6 @@ def _stats(words: Words, _: float) -> Call:
     return Immediate(b"RESET\r\n" if words[1] == b"reset" else replies.ERROR)
 
 
-def _quit(_words: Words, _: float) -> Call:
-    return Immediate(b"", is_last=True)
-
-
 COMMANDS: Final[Mapping[bytes, tuple[int, int | None, Parse]]] = {
     b"get": (2, None, partial(_get, False)),
     b"gets": (2, None, partial(_get, True)),
@@ -243,11 +240,11 @@ COMMANDS: Final[Mapping[bytes, tuple[int, int | None, Parse]]] = {
     b"incr": (3, 4, partial(_count, b"+")),
     b"decr": (3, 4, partial(_count, b"-")),
     b"flush_all": (1, 3, _flush_all),
-    b"version": (1, None, _version),
+    b"version": (1, None, always(Immediate(b"VERSION %b\r\n" % VERSION))),
     b"verbosity": (2, 3, _set_option),
     b"cache_memlimit": (2, 3, _set_option),
     b"stats": (1, None, _stats),
-    b"quit": (1, None, _quit),
+    b"quit": (1, None, always(Immediate(b"", is_last=True))),
 }
 """For each command: the minimum and maximum number of words, and its parser."""
 STORAGE_COMMANDS: Final[Mapping[bytes, tuple[int, int | None, int, ParseStorage]]] = {

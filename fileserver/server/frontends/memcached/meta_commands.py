@@ -18,7 +18,7 @@ from fileserver.model.errors import Error, NotFound, WrongVersion
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, flags_of
 from fileserver.server.frontends.memcached import storing
 from fileserver.server.frontends.memcached.calls import ChangeCall, Immediate, Lookup, Outcome, Step, change
-from fileserver.server.frontends.memcached.classic_commands import Parse, ParseStorage
+from fileserver.server.frontends.memcached.classic_commands import Parse, ParseStorage, always
 from fileserver.server.frontends.memcached.fields import BadLine
 from fileserver.server.frontends.memcached.meta_line import MetaLine, seconds_left
 from fileserver.server.frontends.memcached.replies import CLIENT_FLAGS, Reply, encode_error
@@ -238,15 +238,11 @@ def _parsed_store(words: Sequence[bytes], now: float, max_file_bytes: int) -> Ca
     return _store(MetaLine.parse(words[1], words[3:], "c", now), max_file_bytes)
 
 
-def _no_op(_words: Sequence[bytes], _: float) -> Immediate:
-    return Immediate(b"MN\r\n")
-
-
 COMMANDS: Final[Mapping[bytes, tuple[int, int | None, Parse]]] = {
     b"mg": (2, None, partial(_parsed, "cfhlstv", partial(_with_old_expiry, _get))),
     b"md": (2, None, partial(_parsed, "", _delete)),
     b"ma": (2, None, partial(_parsed, "ctv", _checked_count)),
-    b"mn": (1, None, _no_op),
+    b"mn": (1, None, always(Immediate(b"MN\r\n"))),
 }
 STORAGE_COMMANDS: Final[Mapping[bytes, tuple[int, int | None, int, ParseStorage]]] = {
     b"ms": (3, None, 2, _parsed_store)

@@ -170,8 +170,7 @@ class MemcachedParser(InputBuffer):
         try:
             size_bytes = number_of(words[size_at], "the size of the value")
         except BadLine as error:
-            self.close()
-            return Immediate(error.reply, is_last=True)
+            return self._stop(str(error))
         self._content_bytes = self._missing_bytes = size_bytes
         if words_max is not None and len(words) > words_max:
             return self._skip_value(Immediate(ERROR))
