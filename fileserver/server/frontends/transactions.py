@@ -198,5 +198,4 @@ class Transaction:
 
     def close(self) -> None:
         """Stop counting the queued content. The conversation closes the staging."""
-        self._memory.release(self._held_bytes)
-        self._held_bytes = 0
+        self._hold(-self._held_bytes)

@@ -38,9 +38,5 @@ class StagingMemory:
         return self._held_bytes < self._limit_bytes or self._held_bytes == own_bytes
 
     def take(self, size_bytes: int) -> None:
-        """Count content that is held."""
+        """Count content that is held. A negative size releases content."""
         self._held_bytes += size_bytes
-
-    def release(self, size_bytes: int) -> None:
-        """Stop counting such content."""
-        self._held_bytes -= size_bytes

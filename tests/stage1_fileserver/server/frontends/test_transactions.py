@@ -136,7 +136,7 @@ def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
     *_, refused, commit = asks(client, b"begin", b"check y 0", b"write x 1", b"1", b"commit")
     assert refused.startswith(b"ERR_BUSY")
     assert commit == refused
-    client.service.stagings.memory.release(1)
+    client.service.stagings.memory.take(-1)
     assert asks(client, b"begin", b"write x 1", b"1", b"commit")[-1] == b"OK 1"
 
 

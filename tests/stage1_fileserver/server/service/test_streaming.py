@@ -337,7 +337,7 @@ def test_content_that_the_store_reads_is_collected_while_there_is_room(server: S
     assert len(server.backend.store.quotas) == 1000
     server.service.stagings.memory.take(STAGING_MEMORY_BYTES)
     assert streamed(client, data) == encode_error(MEMORY_FULL)
-    server.service.stagings.memory.release(STAGING_MEMORY_BYTES)
+    server.service.stagings.memory.take(-STAGING_MEMORY_BYTES)
 
 
 # Permissions and quotas
