@@ -76,7 +76,7 @@ _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle, SetBucket)
 """How many files or pieces these commands touch is only known when they are applied."""
 _WITH_LEASE: Final = (SetLease, ResumeLease, SetLocks)
-_BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename, SetAttributes)
+_BUILD_ON_FILE: Final = (Append, Extend, Prepend, Patch, Truncate, CopyPart, Copy, Rename, SetAttributes)
 _PIECES_PER_COST: Final = 5
 _COPIED_PIECES_PER_COST: Final = 100
 """A patch only copies the references to them."""
@@ -247,10 +247,8 @@ class Service:
             return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
         if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
             pieces = 0 if isinstance(command, Copy | Rename | SetAttributes) else len(pieces_of(file.content))
-            only_copies = isinstance(command, Append | Extend)
+            only_copies = isinstance(command, Append | Extend | Patch | Truncate)
             return pieces // (_COPIED_PIECES_PER_COST if only_copies else _PIECES_PER_COST) + len(file.attributes)
-        if isinstance(command, Patch | Truncate) and (file := self.store.lookup(command.name)):
-            return len(pieces_of(file.content)) // _COPIED_PIECES_PER_COST + len(file.attributes)
         return 0
 
     def count_request(self, caller: Caller) -> Error | None:
