@@ -58,7 +58,7 @@ class BlobDistributor:
         self._spreads: Final[dict[BlobIds, _Spread]] = {}
         self._storing: Final[set[tuple[int, BlobIds]]] = set()
         """The offers that this server is working on, with their senders."""
-        self._late: Final[set[int]] = set()
+        self._late: frozenset[int] = frozenset()
         self._ends_changed: Final = Condition(runtime)
 
     def spread(self, ids: BlobIds, replicated: Callable[[], None]) -> None:
@@ -159,6 +159,5 @@ class BlobDistributor:
     def _end(self, ids: BlobIds) -> None:
         spread = self._spreads.pop(ids, None)
         if spread is not None and spread.has_majority:
-            self._late.clear()
-            self._late.update(self._node.raft.configuration.members - spread.holders)
+            self._late = self._node.raft.configuration.members - spread.holders
             self._send(spread.origin, Step.REPLICATED, ids)

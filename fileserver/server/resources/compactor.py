@@ -135,7 +135,8 @@ class Compactor:
             spans[extent.blob.id] = Extent(extent.blob, min(known.start, extent.start), max(known.end, extent.end))
         loaded: dict[BlobId, memoryview] = {}
         for blob_id, span in spans.items():
-            if (pieces := span.from_memory() or await self._read(span)) is None:
+            pieces = span.from_memory() or await outcome_of(partial(self._service.load, span), self._signal())
+            if pieces is None:
                 return None
             loaded[blob_id] = memoryview(b"".join(pieces))
         parts = (
@@ -143,6 +144,3 @@ class Compactor:
             for it in pieces_of(content)
         )
         return as_content(b"".join(parts))
-
-    async def _read(self, extent: Extent) -> list[bytes] | None:
-        return await outcome_of(partial(self._service.load, extent), self._signal())

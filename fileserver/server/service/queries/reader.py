@@ -90,9 +90,9 @@ class Reader:
                 found = self.read(caller, query.name, None, "stat")
                 return answers.Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
             case queries.Info():
-                if query.is_replaced:
-                    return self._describe_replaced(caller, query.name)
-                return self._describe(caller, query.name, query.version)
+                # Without a replaced version this gives 0, which no file has. The permission is checked all the same.
+                version = self._store.history.replaced_version(query.name) if query.is_replaced else query.version
+                return self._describe(caller, query.name, version)
             case queries.FindFile():
                 return self._find_file(caller, query.identity)
             case queries.ListLocks():
@@ -283,10 +283,6 @@ class Reader:
             return event
         file = self._store.history.file(version) if event.name == name else None
         return NOT_FOUND if file is None else Contents(file, event.clock_us)
-
-    def _describe_replaced(self, caller: Caller, name: Name) -> answers.Details | Error | None:
-        # No file has version 0, but the permission is checked all the same.
-        return self._describe(caller, name, self._store.history.replaced_version(name))
 
     def _read_entry(self, caller: Caller, version: int) -> answers.EventContent | Error:
         event = IMPORTING if self._store.unfinished_import is not None else self._event(version)

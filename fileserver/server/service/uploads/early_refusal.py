@@ -58,8 +58,7 @@ def _reserved_bytes(store: Store, prefix: Name, own_name: Name, own: tuple[int, 
             if name.startswith(prefix) and (key, name) != (own, own_name):
                 by_server[key[0], name] += size
     largest = {name: size for (_, name), size in reversed(by_server.most_common()) if name != own_name}
-    replaced = (_freed_bytes(store, name) for name in largest)
-    growth = sum(max(size - old, 0) for size, old in zip(largest.values(), replaced, strict=True))
+    growth = sum(max(size - _freed_bytes(store, name), 0) for name, size in largest.items())
     return growth + by_server[own[0], own_name]
 
 
