@@ -251,6 +251,8 @@ class StoreRestore:
         if self._ended or (self._totals is None) != (kind == chunks.HEADER):
             raise BadSnapshot("the chunks are out of order")
         try:
+            if kind in chunks.ONLY_NUMBERS:
+                require_numbers(*fields)
             if read := self._readers.get(kind):
                 read(self, fields)
             else:
@@ -289,23 +291,13 @@ class StoreRestore:
         self._state.unfinished_import = Import(*unfinished) if unfinished else None
 
     def _read_date(self, fields: list[Any]) -> None:
-        require_numbers(*fields)
         self._state.first_date_us, self._state.date_us, *table = fields
         self._state.dates = DateTable.from_numbers(table)
 
     def _read_blobs(self, fields: list[Any]) -> None:
-        require_numbers(*fields)
         if self._state.sealer.next_number:
             raise BadSnapshot("the number of the next blob is there twice")
         self._state.sealer.next_number, self._state.saved_history_bytes = fields
-
-    def _read_rope(self, fields: list[Any]) -> None:
-        require_numbers(*fields)
-        self._reader.repeat_rope(*fields)
-
-    def _read_rope_part(self, fields: list[Any]) -> None:
-        require_numbers(*fields)
-        self._reader.repeat_rope_part(*fields)
 
     def _read_staging(self, fields: list[Any]) -> None:
         (session, staging, size, *deadline), pieces = fields, self._reader.take_rope()
@@ -349,11 +341,9 @@ class StoreRestore:
             self._state.change_upload((None, upload._replace(revision=revision, size=size, parts=parts, pieces=pieces)))
 
     def _read_admissions(self, fields: list[Any]) -> None:
-        require_numbers(*fields)
         self._state.admissions = Admissions(*fields)
 
     def _read_backup(self, fields: list[Any]) -> None:
-        require_numbers(*fields)
         (self._state.last_backup_us,) = fields
 
     def _read_quotas(self, fields: list[Any]) -> None:
@@ -399,7 +389,6 @@ class StoreRestore:
         self._state.table.put(name, file._replace(attributes=self._reader.share_attributes(attributes), origin=origin))
 
     def _read_meter(self, fields: list[Any]) -> None:
-        require_numbers(*fields)
         if self._state.meter.total_bytes:
             raise ValueError("the meter comes twice")
         self._state.meter.total_bytes, self._state.meter.confirmed_bytes = fields
@@ -439,8 +428,8 @@ class StoreRestore:
         chunks.HEADER: _read_header,
         chunks.PIECES: lambda self, fields: self._reader.extend_rope(fields),
         chunks.PLAIN: lambda self, fields: self._reader.add_plain(*fields),
-        chunks.ROPE: _read_rope,
-        chunks.ROPE_PART: _read_rope_part,
+        chunks.ROPE: lambda self, fields: self._reader.repeat_rope(*fields),
+        chunks.ROPE_PART: lambda self, fields: self._reader.repeat_rope_part(*fields),
         chunks.BLOBS: _read_blobs,
         chunks.STAGING: _read_staging,
         chunks.RESERVED: _read_reserved,

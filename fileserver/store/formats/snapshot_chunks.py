@@ -110,6 +110,8 @@ ROPE_PART: Final = 64
 ATTRIBUTE_COLUMNS: Final = 75
 ADMISSIONS: Final = 90
 BACKUP: Final = 80
+ONLY_NUMBERS: Final = frozenset({DATE, BLOBS, ROPE, ROPE_PART, ADMISSIONS, BACKUP, METER})
+"""The kinds whose fields a restore checks with `require_numbers` before it reads them."""
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2
