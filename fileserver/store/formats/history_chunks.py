@@ -87,8 +87,7 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
     versions = history.next_version, history.first_version, history.first_with_content
     totals = len(lineages.by_number), len(bounds) // 2, replaced.size_bytes
     yield cbor2.dumps((chunks.HISTORY, *_Head(*versions, *totals, lineages.last_number, len(replaced.in_lineages))))
-    for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
-        yield cbor2.dumps((chunks.SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
+    yield from chunks.item_chunks(chunks.SPANS, bounds, _BOUNDS_PER_CHUNK)
     in_lineages = ((change, *place) for change, place in replaced.in_lineages.items())
     while some := [*islice(in_lineages, _IN_LINEAGES_PER_CHUNK)]:
         yield cbor2.dumps((chunks.IN_LINEAGES, *chain.from_iterable(some)))

@@ -8,7 +8,7 @@ from typing import Any, Final
 import cbor2
 
 from fileserver.model.file_locks import SPANS_MAX, encode_spans, parse_spans
-from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot
+from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot, item_chunks
 from fileserver.store.tables.lock_table import Held, Lease, LockTable
 
 _LEASES_PER_CHUNK: Final = 256
@@ -23,8 +23,7 @@ def lock_chunks(locks: LockTable) -> Iterator[bytes]:
 
 def _chunks(leases: dict[bytes, Lease], claims: dict[int, dict[bytes, Held]]) -> Iterator[bytes]:
     items: list[tuple[object, ...]] = [(word, *lease.stored_fields) for word, lease in sorted(leases.items())]
-    for start in range(0, len(items), _LEASES_PER_CHUNK):
-        yield cbor2.dumps((LEASES, *items[start : start + _LEASES_PER_CHUNK]))
+    yield from item_chunks(LEASES, items, _LEASES_PER_CHUNK)
     items, spans = [], 0
     for identity in sorted(claims):
         for lease, held in sorted(claims[identity].items()):

@@ -46,6 +46,7 @@ from fileserver.store.tables.staging_table import StagedContent
 
 FILES_PER_CHUNK: Final = 512
 CLIENTS_PER_CHUNK: Final = 1024
+_QUOTAS_PER_CHUNK: Final = 256
 CHUNK_BYTES_MAX: Final = 2 * PIECE_BYTES + 8192
 """The maximum length of a chunk. A chunk of files is full when it has `PIECE_BYTES` or more."""
 
@@ -124,7 +125,8 @@ class StoreSnapshot:
             yield cbor2.dumps((chunks.STAGING, staged.session, staged.number, staged.size, *optional))
             for name, size in staged.reserved.items():
                 yield cbor2.dumps((chunks.RESERVED, staged.session, staged.number, name, size))
-        yield from chunks.quota_chunks(self._limits)  # Before all that they count, which is then counted in steps.
+        # Before all that they count, which is then counted in steps.
+        yield from chunks.item_chunks(chunks.QUOTAS, self._limits, _QUOTAS_PER_CHUNK)
         for upload in self._multipart:
             yield from chunks.multipart_chunks(upload, self._writer)
         clients = iter(self._clients)
@@ -160,15 +162,12 @@ class StoreSnapshot:
         return self._view.step(FILES_PER_CHUNK) or ([] if self._view.closed else self._view.step(FILES_PER_CHUNK))
 
     def _purge_chunks(self, to_rewrite: list[BlobId]) -> Iterator[bytes]:
-        purged = iter(self._history.purged.items())
-        while pairs := [*islice(purged, CLIENTS_PER_CHUNK)]:
-            yield cbor2.dumps((chunks.PURGED, *pairs))
+        yield from chunks.item_chunks(chunks.PURGED, self._history.purged.items(), CLIENTS_PER_CHUNK)
         if self._new_bytes[0]:
             yield cbor2.dumps((chunks.METER, *self._new_bytes))
         if self._purges[0]:
             yield cbor2.dumps((chunks.ERASED, *self._purges))
-        for start in range(0, len(to_rewrite), CLIENTS_PER_CHUNK):
-            yield cbor2.dumps((chunks.TO_REWRITE, *to_rewrite[start : start + CLIENTS_PER_CHUNK]))
+        yield from chunks.item_chunks(chunks.TO_REWRITE, to_rewrite, CLIENTS_PER_CHUNK)
 
 
 def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:

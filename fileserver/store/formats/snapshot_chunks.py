@@ -55,7 +55,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -125,7 +125,6 @@ FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 8 + 5
 _ATTRIBUTES_PER_CHUNK: Final = 256
 _ATTRIBUTE_BYTES_PER_CHUNK: Final = PIECE_BYTES // 2
 _USER_OVERHEAD_BYTES: Final = 100
-_QUOTAS_PER_CHUNK: Final = 256
 
 FileColumns: TypeAlias = tuple[list[bytes], list[int], list[int], list[Any], list[int]]
 """Names, versions, deadlines, content and dates; the first content may be `IN_PIECES`."""
@@ -189,10 +188,11 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
     yield cbor2.dumps((USERS, users.last_credential, *items))
 
 
-def quota_chunks(limits: Sequence[tuple[bytes, int, int]]) -> Iterator[bytes]:
-    """Encode the quotas, if there are any."""
-    for start in range(0, len(limits), _QUOTAS_PER_CHUNK):
-        yield cbor2.dumps((QUOTAS, *limits[start : start + _QUOTAS_PER_CHUNK]))
+def item_chunks(kind: int, items: Iterable[object], per_chunk: int) -> Iterator[bytes]:
+    """Encode items as the fields of as many chunks as they need."""
+    remaining = iter(items)
+    while some := [*islice(remaining, per_chunk)]:
+        yield cbor2.dumps((kind, *some))
 
 
 def load_users(users: UserTable, fields: Sequence[Any]) -> None:
