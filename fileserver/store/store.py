@@ -334,13 +334,6 @@ class Store(State):
             deadline_us = min(secrets_us, deadline_us or secrets_us)
         return deadline_us if trim_us is None else min(trim_us, deadline_us or trim_us)
 
-    def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:
-        """Return the latest deadline up to ``clock_us`` of a file with one of the prefixes; 0 if there is none.
-
-        If very many files are due, the deadline may be a later one of another file.
-        """
-        return self.table.last_due_us(prefixes, clock_us)
-
     @property
     def files(self) -> int:
         """The number of files."""

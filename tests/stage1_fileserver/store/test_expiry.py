@@ -128,10 +128,10 @@ def test_the_last_deadline_that_is_due_among_some_files() -> None:
     store = new_store()
     run(store, write(b"a/1", exptime=1), write(b"a/2", exptime=2), write(b"b", exptime=3), write(b"a/3", exptime=9))
     prefixes = (b"a/",), (b"a/1", b"c"), (b"",), (b"c",), ()
-    assert [store.last_due_us(each, 3 * SECOND_US) // SECOND_US for each in prefixes] == [2, 1, 3, 0, 0]
-    assert store.last_due_us((b"",), SECOND_US - 1) == 0
+    assert [store.table.last_due_us(each, 3 * SECOND_US) // SECOND_US for each in prefixes] == [2, 1, 3, 0, 0]
+    assert store.table.last_due_us((b"",), SECOND_US - 1) == 0
     run(store, *(write(b"b%d" % number, exptime=3) for number in range(DUE_FILES_SEARCHED)))
-    assert store.last_due_us((b"c",), 4 * SECOND_US) == 3 * SECOND_US, "too many are due to search them"
+    assert store.table.last_due_us((b"c",), 4 * SECOND_US) == 3 * SECOND_US, "too many are due to search them"
 
 
 class TestManyAtOnce:

@@ -181,7 +181,7 @@ class Streams:
 
     def _wait_for_expiry(self, caller: Caller, prefixes: tuple[Name, ...]) -> Generator[None, None, Error | None]:
         """Wait until the store has removed the files that are due. Those that fall due later have one second left."""
-        due_us = self._store.last_due_us(prefixes, self._backend.clock_us())
+        due_us = self._store.table.last_due_us(prefixes, self._backend.clock_us())
         if not due_us:
             return None
         error: Error | None = yield from _outcome_of(partial(self._backend.wait_for_clock, due_us), caller)
