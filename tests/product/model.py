@@ -141,6 +141,8 @@ class Model:
     tree: Tree = attrs.Factory(lambda: Tree({}))
     instants: list[Instant] = attrs.Factory(list)
     """The tree after each change."""
+    passing_names: set[str] = attrs.Factory(set)
+    """Files that a program may have created and removed between two instants."""
     known_since: int | None = None
     """The version from which a rule has kept every instant."""
     permissions: dict[str, tuple[str, str]] = attrs.Factory(dict)

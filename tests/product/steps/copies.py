@@ -49,7 +49,7 @@ def copy_once(world, folder):
 def _is_swapped(world, folder):
     """Return whether --delete would remove more files that the source has never had than the source has."""
     source, target = world.model, world.there.model.tree
-    foreign = [name for name in target.under(folder) if all(name not in it.tree.files for it in source.instants)]
+    foreign = target.under(folder).keys() - source.passing_names.union(*(it.tree.files for it in source.instants))
     own = [name for name in source.tree.names() if name.startswith(folder)]
     return len(foreign) > len(own) and not any(map(target.has_lock, foreign))
 

@@ -51,6 +51,7 @@ def insert_row(world, journal):
     world.note(Computed(sys.executable, '"$PYTHON"'), *words)
     path.parent.mkdir(parents=True, exist_ok=True)
     done = subprocess.run([sys.executable, *words], capture_output=True, text=True, check=False)
+    world.model.passing_names |= {_LOG, *_TEMPORARY}
     world.last = Result(done.returncode, errors=done.stderr)
     found = world.observe(world.here).tree.files.get(_DATABASE, EMPTY)
     world.expect(world.last, Intent({_DATABASE: found}))
