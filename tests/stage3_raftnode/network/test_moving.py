@@ -131,6 +131,16 @@ async def test_a_second_cluster_at_the_old_addresses_is_left_alone(site, autojum
     assert not any(each.transport.superseded.is_set() for each in second)
 
 
+@pytest.mark.parametrize("delay_seconds", [0, 0.01, 0.02, 0.05, 0.1, 0.5])
+async def test_a_namesake_without_a_cluster_id_displaces_no_address(site, autojump_clock, delay_seconds):
+    """Server 1 says only once where it is. Depending on the delay, server 2 tries the old address again after that."""
+    old = without(OLD, 3)
+    await site.start(1, "a", old, cluster_id=0)
+    second = await site.start(2, "y", old)
+    await trio.sleep(delay_seconds)
+    await assert_connected(await site.start(1, "x", old, listed={2: "y"}), second)
+
+
 async def test_a_server_that_has_stayed_does_not_stop_a_second_cluster_with_a_namesake(site, autojump_clock):
     hosts = OLD | {1: "other"}
     second = [await site.start(each, host, hosts, cluster_id=LATER) for each, host in hosts.items()]
