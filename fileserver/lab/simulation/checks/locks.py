@@ -122,7 +122,8 @@ class LockChecker:
                     if ahead := [entry for entry in earlier if entry not in self._abandoned]:
                         raise Violation(f"{value!r} gets the lock with version {version}, and overtakes {ahead}")
                 elif name != self._name and name.startswith(self._name):
-                    joined_at, _ = self._queue.pop(name, (version, version))
+                    # The queue lacks an expired file that another client has brought back. Its waiter's arrival counts.
+                    joined_at, _ = self._queue.pop(name, (None, None))
                     if what is EventKind.WRITE:
-                        self._queue[name] = joined_at, version
+                        self._queue[name] = joined_at or version, version
         self._transactions = len(self._model.transactions)
