@@ -5,7 +5,7 @@ import json
 from urllib.parse import quote
 from zipfile import ZipFile
 
-from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, require
+from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_clash, require
 from tests.product.steps import step
 from tests.product.steps.files import EMPTY, check_read
 from tests.product.steps.past import AGES, check_revert
@@ -74,7 +74,8 @@ def revert_through_http(world, name):
     lookup = f"$(fs {world.here.name} admin versions '{world.top + name}' | tail -1 | awk '{{print $1}}')"
     target = Computed(f"/revert/{path}?version={versions[-1]}", f"/revert/{path}?version={lookup}")
     new = File(old.content, world.model.tree.files.get(name, EMPTY).expires, old.has_lock_mark, tags=None)
-    world.expect(_request(world, "POST", target), Intent({name: new}, may_exceed_quota=True))
+    may_fail = have_clash(world.model.tree.names(), near=name)
+    world.expect(_request(world, "POST", target), Intent({name: new}, may_fail=may_fail, may_exceed_quota=True))
 
 
 @step(folder=FOLDERS)
