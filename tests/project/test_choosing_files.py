@@ -36,6 +36,7 @@ DO_AS_TOLD = {
 }
 """``rm``, ``mv`` and ``cp``, and their routes."""
 SAVE_EVERYTHING = {
+    "backup/restoring.py:_send_files",
     "backup/saving.py:<module>",
     "backup/saving.py:save",
     "backup/series.py:Series",
