@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import trio
 
+from fileserver.store.tables.history.history import GRACE_US
 from tests.stage5_evidence.fuzzing.server import s3_grammar, s3_signing
 from tests.stage5_evidence.fuzzing.server.conversations import signed_in
 from tests.stage5_evidence.fuzzing.server.line_grammar import token_setting
@@ -24,6 +25,12 @@ _SNAPSHOT_LOG_BYTES: Final = 512 * 1024
 _SOON_SECONDS: Final = 1000
 """Files that expire sooner could do so while two states are compared."""
 _is_bad_line: Final = re.compile(r"Traceback|level=(error|critical)").search
+
+
+def _missing(lines: list[bytes], others: list[bytes]) -> str:
+    """Describe the lines that the others lack."""
+    missing = sorted(line[:300] for line in {*lines} - {*others})
+    return f"{len(missing)} lines, {missing[:5]} to {missing[5:][-5:]}"
 
 
 class Subject:
@@ -158,12 +165,21 @@ class Subject:
 
     async def check_restarts(self) -> None:
         """Check that the state is the same after a restart from the log, and after one from a snapshot."""
+        await eventually("the history keeps no change only for the watchers", self._is_grace_over)
         before = await eventually("no file is about to expire", self._lasting_state)
         for source in ("the log", "a snapshot"):
             await self.restart(from_snapshot=source == "a snapshot")
             after = await self._lasting_state() or []
-            changed = sorted(line[:300] for line in {*before} ^ {*after})
-            assert before == after, f"the state differs after a restart from {source}: {changed[:10]}"
+            changes = f"lost {_missing(before, after)}, and gained {_missing(after, before)}"
+            assert before == after, f"the state differs after a restart from {source}: it has {changes}"
+
+    async def _is_grace_over(self) -> bool:
+        """Return whether the history is within its budget again, which takes a while after a large deletion."""
+        ages = re.findall(rb" (\d+) \S+\n", (await self.operate(b"log\r\n"))[-10_000:].removesuffix(b"\r\n"))
+        await self.operate(b"cas never-written 1 0\r\n\r\n")  # The store's clock advances only with the log.
+        if is_recent := bool(ages) and int(ages[-1]) <= GRACE_US / 1e6:
+            await trio.sleep(1)
+        return not is_recent
 
     async def _lasting_state(self) -> list[bytes] | None:
         """Return files, users, quotas and history without their times. If files expire soon, put that off instead."""
