@@ -20,7 +20,8 @@ from fileserver.lab.workers import workers
 REPEATED_EVERY = 100
 _WAITING_PER_PROCESS = 4
 """Trials that are queued in advance."""
-CPU_SECONDS_PER_SIMULATED = 1.0
+CPU_SECONDS_PER_SIMULATED = 10.0
+"""This limit ends endless loops. Most runs need about 0.1, but one with very busy mounts may need 4."""
 CPU_SECONDS_MORE = 60.0
 
 
