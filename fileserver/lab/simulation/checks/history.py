@@ -51,8 +51,8 @@ class Kept:
     version: int
     first_version: int
     first_with_content: int
-    used_bytes: tuple[int, int] = (0, 0)
-    """Of the budgets for small and for large content."""
+    used_bytes: tuple[int, int] | None = (0, 0)
+    """Of the budgets for small and for large content. None during a purge, in which servers take different steps."""
 
 
 class HistoryChecker:
@@ -82,10 +82,10 @@ class HistoryChecker:
 
     # Called as servers apply entries
 
-    def applied(self, index: int, history: History) -> None:
+    def applied(self, index: int, history: History, *, is_purging: bool = False) -> None:
         """Check how far back a server remembers after an entry."""
         versions = history.next_version - 1, history.first_version, history.first_with_content
-        kept = Kept(index, *versions, (history.small_bytes, history.lineages.large_bytes))
+        kept = Kept(index, *versions, None if is_purging else (history.small_bytes, history.lineages.large_bytes))
         if index > self._kept[-1].index:
             if not history.replaced.records_details:
                 self._last_without_details = kept.version
@@ -94,6 +94,8 @@ class HistoryChecker:
             self._kept.append(kept)
             return
         expected = self._kept[bisect_left(self._kept, index, key=_index_of)]
+        if is_purging or expected.used_bytes is None:
+            kept = attrs.evolve(kept, used_bytes=expected.used_bytes)
         if kept != expected and not (self.limits_vary and kept.version == expected.version):
             raise Violation(f"a server remembers {kept}, and another one {expected}")
 

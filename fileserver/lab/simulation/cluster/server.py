@@ -253,7 +253,7 @@ class WatchedMachine:
     def _check_state(self, index: int) -> None:
         """Compare the whole state, but not after every entry: reading it completes what the store had put off."""
         server = self._server
-        self._consistency.past.applied(index, self._store.history)
+        self._consistency.past.applied(index, self._store.history, is_purging=bool(self._store.purges.pending))
         if any(staged.session not in server.node.replica.sessions for staged in self._store.stagings.staged()):
             raise Violation(f"server {server.server_id} keeps an upload of a session that has ended")
         server.cluster.blobs.applied(index, self._store)
