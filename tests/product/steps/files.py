@@ -118,10 +118,8 @@ def _transfer(world, way, method, name, target):
         world.expect(result, Intent(obstacle=f"{name} doesn't exist or can't be read"))
     elif method == "rename":
         world.expect(result, Intent({name: None, target: file}))
-    else:  # S3 copies only the attributes that it knows.
-        has_lock_mark = file.has_lock_mark and way != "s3"
-        is_private = file.is_private and way != "s3"
-        world.expect(result, Intent({target: File(file.content, False, has_lock_mark, is_private, file.tags)}))
+    else:
+        world.expect(result, Intent({target: file._replace(expires=False)}))
 
 
 @step(way=ways_to("rename"), name=NAMES, target=NAMES)
