@@ -22,8 +22,8 @@ from fileserver.lab.simulation.trace import Trace
 from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, Settings
 
 SEEDS = 2
-SECONDS_MAX = 280
-"""The time limit of a scenario with all its seeds."""
+SECONDS_MAX = 900
+"""The time limit of a scenario with all its seeds, which bin/test runs with a low priority."""
 
 Script: TypeAlias = Callable[[Cluster], None]
 
