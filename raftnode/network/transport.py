@@ -365,9 +365,9 @@ class Transport:
                 send_hello(link, attrs.evolve(self.identity, recipient=peer.server_id, is_guess=is_guess))
                 theirs = await receive_hello(link)
                 self._heed_end(theirs)
-                # Any member's news counts, even if another was meant. A server without a cluster id may be a stranger.
-                may_be_stranger = self.identity.cluster_id and not theirs.cluster_id
-                if not may_be_stranger and refusal_reason(theirs, self.identity, self._peers) is None:
+                # Learn addresses from any member. A server without a cluster id may belong to another cluster.
+                may_be_foreign = self.identity.cluster_id and not theirs.cluster_id
+                if not may_be_foreign and refusal_reason(theirs, self.identity, self._peers) is None:
                     self._book.hear(theirs.server_id, peer_address(theirs.addresses), source=theirs.server_id)
                     self._book.hear(peer.server_id, peer_address(theirs.directions), source=theirs.server_id)
                 if is_guess and 0 != theirs.cluster_id != self.identity.cluster_id != 0:
