@@ -29,8 +29,10 @@ NAMES = b"a", b"b", b"d/", b"d/a", b"d/b", b"frozen/a"
 PREFIXES = b"", b"a", b"d/", b"e/", b"frozen/"
 CONTENTS = b"", b"7", b"41", b"some text", b"medium " * 700
 PIECE = b"large..." * (16 << 10)
-USERS = b"root", b"anna", b"anyone"
+USERS = b"root", b"anna", b"anyone", "\N{CYRILLIC SMALL LETTER A}nna".encode()
 SETTINGS = b"admin ", b"write d/\nread ", b"admin d/", b"backup", b"nonsense"
+RESTORED_USERS = b"user root admin \nuser root token salt %064d\nuser anyone write \nrows 0 dates root 5\n" % 0
+RESTORED_SETTINGS = b"", b"quota 0 3 d/\n", RESTORED_USERS
 SPECIAL_CONTENTS = {
     "set user": SETTINGS,
     "set key": (b"k" * 16, b""),
@@ -113,6 +115,15 @@ THEMES = (
     Theme(("append", "delete"), step_seconds=600),
     *[Theme(("upload", "upload", "write", "append", "delete", "set quota", "copy", "truncate"), is_upgraded=True)] * 2,
     Theme(("delete-all", "rename-all"), has_many_files=True),
+    Theme(("write", "delete", "keep", "remove due versions"), 5 * 3600, has_rule=True, fields={"name": (b"a", b"b")}),
+    Theme(
+        ("write", "lifecycle", *["remove what is due"] * 4),
+        5 * 3600,
+        fields={"name": (b"d/a", b"d/b"), "attributes": (LOCKED,), "exptime": (0, 1 << 20), "upload": (b"",)},
+    ),
+    Theme(("write", "lease", "lock", "lock", "revert-all"), has_rule=True, fields={"name": (b"a", b"a-wal")}),
+    Theme(("set user", "remove user", "replace secret", "revoke secrets")),
+    Theme(("write", "upload-begin", "upload-part", "upload-copy", "upload-complete")),
 )
 
 
@@ -199,17 +210,25 @@ class Declared:
     def choices(self, kind, field, name):
         title, model = self.model.DECLARATIONS[kind].title, self.model
         if kind in (model.BeginImport, model.EndImport):
-            return {"name": (b"backup",), "last_version": (9,), "content": (b"", b"quota 0 3 d/\n")}[field.name]
+            return {"name": (b"backup",), "last_version": (9,), "content": RESTORED_SETTINGS}[field.name]
         if title == "import" and field.name == "version":
             return range(1, 11)
         if field.type == "Name":
             if title.endswith((" user", " key", " secret")):
                 return USERS[1:]
+            if title == "revoke secrets":
+                return b"", *USERS[1:]
             if title == "incr":  # Prefer files that are short enough to be numbers.
                 return [each for each in NAMES if (file := self.store.lookup(each)) and file.size < 3] * 4 + [*NAMES]
             if title in ("lifecycle", "set-bucket"):
                 return (b"d/",)
-            return PREFIXES if title.endswith("-all") or title in ("keep", "lease", "set quota") else NAMES
+            if title.endswith("-all") or title in ("keep", "lease", "set quota"):
+                return PREFIXES
+            return self.theme.fields.get("name", NAMES)
+        if title == "remove due versions":
+            recent = range(self.store.version)[-200:]
+            lines = [b"%b %d\n" % (self.random.choice(NAMES[:2]), each) for each in recent]
+            return b"".join(lines), b"".join(lines[::3]), b"a nonsense"
         if title == "upload" and field.name in ("upload", "target"):  # Release 0.3.0 calls a staging an upload.
             return FIELDS["staging"]
         if field.name == "attributes" and self.store.cluster_version == 1:
