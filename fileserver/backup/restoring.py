@@ -33,7 +33,7 @@ from fileserver.model.keeping.kept import Instant
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.status import ServerStatus
-from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
@@ -181,8 +181,8 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
 
 
 def _require_upgraded(status: ServerStatus) -> None:
-    """Raise ClusterTooOld. A server of this release passes, since it holds changes back until the version has risen."""
-    if status.supported_version < SUPPORTED_VERSION and status.cluster_version < PREVIOUS_VERSION:
+    """Raise ClusterTooOld. A newer server passes, since it holds changes back until the version has risen."""
+    if status.supported_version <= PREVIOUS_VERSION and status.cluster_version < PREVIOUS_VERSION:
         raise ClusterTooOld
 
 

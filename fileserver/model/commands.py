@@ -951,9 +951,9 @@ class Proposal:
         return size
 
     def is_too_new_for(self, cluster_version: int) -> bool:
-        """Return whether a cluster may still have servers of the previous release, which can't execute this."""
+        """Return whether a cluster may still have servers of an earlier release, which can't execute this."""
         return cluster_version < SUPPORTED_VERSION and any(
-            DECLARATIONS[type(each)].since > PREVIOUS_VERSION for each in self.commands
+            DECLARATIONS[type(each)].since > max(cluster_version, PREVIOUS_VERSION) for each in self.commands
         )
 
 

@@ -30,7 +30,7 @@ from typing import Final
 FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0"}
 """The first release that supports each version."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
-PREVIOUS_VERSION: Final = SUPPORTED_VERSION - 1
+PREVIOUS_VERSION: Final = 4
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
 VERSION_5: Final = 5

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import SUPPORTED_VERSION
 from tests.support.clusters import ROOT, program_environment
 
 pytestmark = pytest.mark.full
@@ -126,7 +126,7 @@ def test_the_example_of_a_field(source: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [PREVIOUS_VERSION, SUPPORTED_VERSION], ids=["released", "open"])
+@pytest.mark.parametrize("version", [SUPPORTED_VERSION - 1, SUPPORTED_VERSION], ids=["released", "open"])
 def test_the_example_of_a_check_passes_only_in_the_open_version(source: Path, tmp_path: Path, version: int) -> None:
     (check,), commit = examples_in("Adding a check"), source / "store/commands/commit.py"
     insert(commit, "from fileserver.store.refused", "from fileserver.model.errors import DENIED")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fileserver import __version__
-from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, SUPPORTED_VERSION
 from tests.project.released.record import facts
 from tests.support.clusters import ROOT
 
@@ -48,6 +48,12 @@ def test_the_newest_cluster_version_is_open():
         command = ["git", "-C", ROOT, "show", "HEAD~:CHANGELOG.md"]
         earlier = subprocess.run(command, capture_output=True, text=True, check=False).stdout
         assert __version__ not in finished_in(earlier), advice
+
+
+def test_a_release_shares_a_cluster_only_with_the_previous_one():
+    is_release = __version__ in finished_in((ROOT / "CHANGELOG.md").read_text())
+    allowed = {1} if is_release else {1, 2}
+    assert SUPPORTED_VERSION - PREVIOUS_VERSION in allowed, "raise PREVIOUS_VERSION; see Releases in CONTRIBUTING.md"
 
 
 def test_the_recipes_use_the_open_cluster_version():
