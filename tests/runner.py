@@ -40,7 +40,7 @@ STEPS = {
     "thorough": "also the slowest tests, with all repetitions and the check of coverage",
     "evidence": "installation, simulation, fault injection, fuzzing and the lab's own tests",
     "product": "three minutes of random steps on real programs and servers",
-    "sample": "a part of the evidence, which depends on the commit",
+    "sample": "like thorough and evidence, but with a part of the long tests, which depends on the commit",
 }
 COMBINED = {"full": ("lint", "types", "tests"), "all": ("lint", "types", "thorough", "evidence"), "quick": ("lint",)}
 FOLDERS = {name: stage.folder for name, stage in stages.STAGES.items() if name not in STEPS} | {
@@ -53,7 +53,8 @@ SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
 SAMPLED_SEEDS = 15
 LOW_PRIORITY = ("sh", "-c", '{ echo 10 >/proc/self/autogroup; } 2>/dev/null; exec nice "$@"', "sh")
 """Linux may schedule each step as a group of its own, and ``nice`` alone counts only within that group."""
-THOROUGH = {effort.VARIABLE: "1"}
+THOROUGH = {effort.VARIABLE: "1", "PYTEST_TIMEOUT": "280"}
+"""With four times as many examples, a test may reach the usual limit on a busy machine."""
 
 
 class Step(NamedTuple):
@@ -98,8 +99,8 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         steps.append(Step("pytest", pytest()))
     if "tests" in wanted:
         steps.append(Step("pytest: full", pytest("--tier=full")))
-    if "thorough" in wanted:
-        steps += thorough_steps(options.workers, pytest_options)
+    if "thorough" in wanted or "sample" in wanted:
+        steps += thorough_steps(options.workers, pytest_options, None if "thorough" in wanted else number_of_commit())
     if "product" in wanted:
         search = pytest_command(1, "tests/product/test_product.py", *pytest_options)
         steps.append(Step("pytest: the whole product", search, {"PRODUCT_SECONDS": "180"}))
@@ -110,17 +111,21 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     return steps
 
 
-def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
-    """Return the steps of ``bin/test thorough``. Only some tests run with coverage, because that slows them down."""
+def thorough_steps(workers: int, pytest_options: list[str], sample: int | None) -> list[Step]:
+    """Return the steps of ``bin/test thorough``, or of a sample, which has the usual numbers of repetitions.
+
+    Only some tests run with coverage, because that slows them down.
+    """
     pytest = partial(pytest_command, workers, "--tier=all")
+    variables, part = (THOROUGH, []) if sample is None else ({}, [f"--sample={sample % tiers.SAMPLES}"])
     if pytest_options:  # They may select a few tests, whose coverage says nothing.
-        return [Step("pytest", pytest("-m", "not evidence", *pytest_options), THOROUGH)]
+        return [Step("pytest", pytest("-m", "not evidence", *part, *pytest_options), variables)]
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     modules = ",".join(settings["tool"]["quintet"]["coverage"]["fully_covered"])
     return [
-        Step("pytest: pure modules", pytest("-m", "covered", "--cov", "--cov-branch", "--cov-report="), THOROUGH),
+        Step("pytest: pure modules", pytest("-m", "covered", "--cov", "--cov-branch", "--cov-report="), variables),
         Step("coverage of pure modules", ["coverage", "report", f"--include={modules}", "--fail-under=100"]),
-        Step("pytest: everything else", pytest("-m", "not (covered or evidence)"), THOROUGH),
+        Step("pytest: everything else", pytest("-m", "not (covered or evidence)", *part), variables),
     ]
 
 

@@ -22,7 +22,7 @@ TIERS = {"core": CORE, "quick": QUICK, "full": FULL, "slow": SLOW, "evidence": E
 LIMITS = {"core": CORE, "quick": QUICK, "full": FULL, "all": EVIDENCE}
 """The values of ``--tier``."""
 SAMPLES = 8
-"""The samples into which the evidence is divided."""
+"""The samples into which the tiers after ``FULL`` are divided."""
 WORKERS = 4
 """More than the two processors of a small machine, because many tests wait for servers."""
 _TESTS = Path(__file__).resolve().parent
@@ -39,7 +39,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--sample",
         type=int,
         metavar="NUMBER",
-        help=f"run only one in {SAMPLES} of the long tests of the evidence; consecutive numbers take turns",
+        help=f"run only one in {SAMPLES} of the slow tests and the evidence; consecutive numbers take turns",
     )
     group.addoption("--shuffle", type=int, metavar="SEED", help="run the files, and their tests, in random order")
 
@@ -138,7 +138,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     left_out = {item for item in items if tier_of(item) > limit and item.nodeid not in repeated}
     if config.option.sample is not None:
         # Neighbours cost about the same, so taking every nth test gives samples of similar length.
-        long = [item for item in items if tier_of(item) > FULL and item.get_closest_marker("evidence")]
+        long = [item for item in items if tier_of(item) > FULL and not item.get_closest_marker("in_every_sample")]
         left_out |= {item for number, item in enumerate(long) if (number - config.option.sample) % SAMPLES}
     config.hook.pytest_deselected(items=[item for item in items if item in left_out])
     items[:] = [item for item in items if item not in left_out]

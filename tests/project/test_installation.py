@@ -230,11 +230,13 @@ def lowest(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return environment
 
 
+@pytest.mark.in_every_sample
 def test_a_cluster_with_the_lowest_versions(lowest: Path, tmp_path: Path) -> None:
     pip(lowest, "install", THE_OTHER)
     check_use(lowest, tmp_path)
 
 
+@pytest.mark.in_every_sample
 def test_a_users_tests_have_correct_types_and_pass(lowest: Path, tmp_path: Path) -> None:
     """Outside the checkout, so the types and the pytest fixture come from the wheel."""
     shutil.copy(TYPED_PROGRAM, tmp_path)

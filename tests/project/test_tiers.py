@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from tests import tiers
-from tests.runner import ROOT, evidence_steps, parse, steps_for
+from tests.runner import ROOT, evidence_steps, parse, steps_for, thorough_steps
 from tests.support import forks
 
 pytestmark = pytest.mark.full
@@ -47,13 +47,15 @@ def test_short(): pass
 def test_computing(number): pass
 @pytest.mark.alone
 def test_alone(): pass
+@pytest.mark.in_every_sample
+def test_always(): pass
 """,
     "project/test_last.py": "def test_project(): pass",
 }
 QUICK = ["unmarked", "assigned", "chosen", "project"]
 FULL = [*QUICK, "marked_file", "marked_folder", "short"]
 EVIDENCE = [f"{name}[{number}]" for name in ("long", "computing") for number in range(tiers.SAMPLES)]
-ALL = [*FULL, "slow_case[1]", *EVIDENCE, "alone"]
+ALL = [*FULL, "slow_case[1]", *EVIDENCE, "alone", "always"]
 
 
 @pytest.fixture
@@ -135,7 +137,13 @@ def test_all_runs_every_test_once(run):
 @pytest.mark.slow
 def test_consecutive_samples_have_all_of_the_evidence(run):
     sampled = [name for number in range(tiers.SAMPLES) for name in chosen_by(run, evidence_steps(1, [], number))]
-    assert sorted(sampled) == sorted(EVIDENCE + ["short", "alone"] * tiers.SAMPLES)
+    assert sorted(sampled) == sorted(EVIDENCE + ["short", "alone", "always"] * tiers.SAMPLES)
+
+
+@pytest.mark.slow
+def test_each_sample_has_the_full_tier_and_one_of_them_has_a_slow_test(run):
+    sampled = [name for number in range(tiers.SAMPLES) for name in chosen_by(run, thorough_steps(1, [], number))]
+    assert sorted(sampled) == sorted([*{*FULL} - {"short"}] * tiers.SAMPLES + ["slow_case[1]"])
 
 
 def test_a_seed_stands_for_one_order(run):

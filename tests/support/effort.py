@@ -1,4 +1,4 @@
-"""How much work tests do. ``bin/test`` has to be quick; ``bin/test thorough``, which CI runs, may take its time.
+"""How much work tests do. ``bin/test`` has to be quick; ``bin/test thorough`` may take its time.
 
 Use these only for repetitions. A size that a test needs to show its defect must be the same in both.
 """
