@@ -51,8 +51,11 @@ def test_a_large_file_and_small_requests_take_turns(want: Want, reconnects: bool
         cluster.change(server, write(b"small"))
         others = Steady(cluster, [server] * 5, want, MILLISECOND_US, reconnects=reconnects)
         cluster.wait(lambda: others.replies > 10, SECOND_US, "the others are served")
-        before = others.replies
-        assert upload_us(cluster, server) < PIECES * 50 * MILLISECOND_US
+        for _ in range(5):  # A file that happens to arrive all at once takes a single turn.
+            before = others.replies
+            assert upload_us(cluster, server) < PIECES * 50 * MILLISECOND_US
+            if throttled(cluster):
+                break
         others.stop()
         assert throttled(cluster)
         assert others.replies - before >= PIECES
