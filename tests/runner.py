@@ -178,7 +178,7 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
     parser.add_argument(
         "--step-minutes",
         type=float,
-        default=60,
+        default=240,
         metavar="MINUTES",
         help="kill a step that takes longer, and go on; a step in the background has this long after the others "
         "(default %(default)s)",

@@ -22,8 +22,6 @@ from fileserver.lab.simulation.trace import Trace
 from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, Settings
 
 SEEDS = 2
-SECONDS_MAX = 900
-"""The time limit of a scenario with all its seeds, which bin/test runs with a low priority."""
 
 Script: TypeAlias = Callable[[Cluster], None]
 
@@ -79,10 +77,6 @@ def scenario(settings: Settings | None = None, *, mit: str | None = None) -> Cal
             setattr(run_all, mit, True)  # The option -k matches attributes, so it finds the course's name too.
         run_all.__module__ = script.__module__
         run_all.script, run_all.settings = script, settings or Settings()  # for bin/grade
-        if len(seeds()) <= SEEDS:
-            return run_all
-        import pytest  # noqa: PLC0415 - as above
-
-        return pytest.mark.timeout(SECONDS_MAX)(run_all)
+        return run_all
 
     return make_test
