@@ -69,6 +69,10 @@ def revert_folder(world, folder, age, pattern):
     check_revert(world, folder, age, pattern, run)
 
 
+def _is_former_lock(then, now):
+    return all(file and file.has_lock_mark for file in (then, now)) and then.content == now.content
+
+
 def check_revert(world, folder, age, pattern, run):
     model = world.model
     then, now = model.instant(age), world.visible
@@ -79,6 +83,8 @@ def check_revert(world, folder, age, pattern, run):
             changes[name] = file._replace(expires=False, tags=None)  # The past has each version's last tags.
     changes = included(changes, folder, pattern)
     same = {name for name, file in now.files.items() if changes.get(name) == file._replace(expires=False, tags=None)}
+    # A lock that `touch` has made permanent still has the version that it had then.
+    same |= {name for name in changes if _is_former_lock(old.files.get(name), now.files.get(name))}
     locked = locked_in_mount(world, changes.keys() - same)
     may_fail = not model.knows(then) or not old.has_folder(folder) or have_clash(old.names() | now.names(), near=folder)
     may_fail |= bool(locked_in_mount(world, changes))  # Equal content may still be another version.
