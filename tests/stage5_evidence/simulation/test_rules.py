@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 # The marker overrides the limit of bin/test, which runs this test with a low priority, so it has to be as long.
-pytestmark = [pytest.mark.computing, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.computing, pytest.mark.timeout(3600)]
 
 
 def test_runs_reach_every_rule_of_the_checks() -> None:
