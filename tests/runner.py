@@ -112,9 +112,10 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
 
 
 def thorough_steps(workers: int, pytest_options: list[str], sample: int | None) -> list[Step]:
-    """Return the steps of ``bin/test thorough``, or of a sample, which has the usual numbers of repetitions.
+    """Return the steps of ``bin/test thorough``, or of a sample.
 
-    Only some tests run with coverage, because that slows them down.
+    Only some tests run with coverage, because that slows them down. They have all their examples even in a sample, so
+    that the coverage depends less on luck.
     """
     pytest = partial(pytest_command, workers, "--tier=all")
     variables, part = (THOROUGH, []) if sample is None else ({}, [f"--sample={sample % tiers.SAMPLES}"])
@@ -123,7 +124,7 @@ def thorough_steps(workers: int, pytest_options: list[str], sample: int | None) 
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     modules = ",".join(settings["tool"]["quintet"]["coverage"]["fully_covered"])
     return [
-        Step("pytest: pure modules", pytest("-m", "covered", "--cov", "--cov-branch", "--cov-report="), variables),
+        Step("pytest: pure modules", pytest("-m", "covered", "--cov", "--cov-branch", "--cov-report="), THOROUGH),
         Step("coverage of pure modules", ["coverage", "report", f"--include={modules}", "--fail-under=100"]),
         Step("pytest: everything else", pytest("-m", "not (covered or evidence)", *part), variables),
     ]

@@ -128,6 +128,7 @@ def rows(items: Sequence[Item]) -> list[Any]:
 @given(st.lists(ANSWERS, max_size=4), CUTS)
 @example([answers.Users([User(b"anna", 0, HIDDEN_TOKEN, ((b"backup", b""),))], {b"anna": b"0f"})], [])
 @example([answers.Key(3, b"new", (answers.Key(1, b"a,b:c"), answers.Key(2, b"old")))], [])
+@example([answers.Metadata(File(7, 0, 3, b""), 0)], [])
 @example([answers.Users([User(b"anna", 0, HIDDEN_TOKEN, ((LEVELS[0], b"a"),), 5)]), answers.Quotas([])], [])
 def test_answers(sent: list[answers.Answer], cuts: Iterable[int]) -> None:
     assert parse(split([b"".join(split(encode_answer(each), ())) for each in sent], cuts)) == sent
