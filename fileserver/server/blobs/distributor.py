@@ -157,7 +157,6 @@ class BlobDistributor:
             self._ends_changed.notify_all()
 
     def _end(self, ids: BlobIds) -> None:
-        spread = self._spreads.pop(ids, None)
-        if spread is not None and spread.has_majority:
+        if (spread := self._spreads.pop(ids, None)) is not None and spread.has_majority:
             self._late = self._node.raft.configuration.members - spread.holders
             self._send(spread.origin, Step.REPLICATED, ids)

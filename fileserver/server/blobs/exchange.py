@@ -12,7 +12,7 @@ import attrs
 
 from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
-from fileserver.server.blobs.fetch_queue import FirstPeer
+from fileserver.server.blobs.fetch_queue import Fetch
 from fileserver.server.blobs.messages import REQUESTS, BlobMessage, Kind
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.states import BlobStates
@@ -115,18 +115,18 @@ class BlobExchange:
 
     # Asking
 
-    async def fetch(self, blob_id: BlobId, source: FirstPeer | None = None) -> list[bytes] | Kind:
+    async def fetch(self, fetch: Fetch) -> list[bytes] | Kind:
         """Ask each server once, until one has sent a blob, and return its blocks.
 
         Otherwise return `GONE` if any server says so, or `DAMAGED` if even the leader or the server that has vouched
         says so, or else `UNKNOWN`.
         """
-        raft, outcome = self._node.raft, Kind.UNKNOWN
+        raft, source, outcome = self._node.raft, fetch.source, Kind.UNKNOWN
         first = self._preferred if source is None else source.server
         voucher = source.server if source is not None and source.has_vouched else None
         others = {*raft.configuration.members, raft.leader_id, source and first} - {None, raft.server_id}
         for server in sorted(filter(None, others), key=lambda each: (each != first, each == raft.leader_id, each)):
-            found = await self._fetch_from(server, blob_id, Kind.CLAIM if server == voucher else Kind.REQUEST)
+            found = await self._fetch_from(server, fetch, Kind.CLAIM if server == voucher else Kind.REQUEST)
             if isinstance(found, list):
                 self._preferred = server
                 return found
@@ -142,13 +142,13 @@ class BlobExchange:
         asked = [blob_id for blob_id in ids if self._ask(server, Kind.PROBE, blob_id, [0], {})]
         return {blob_id: await self._await_answers(server, blob_id) for blob_id in asked}
 
-    async def _fetch_from(self, server: int, blob_id: BlobId, kind: Kind) -> list[bytes] | Kind:
-        firsts = blob_id.block_numbers[::BLOCKS_PER_MESSAGE]
+    async def _fetch_from(self, server: int, fetch: Fetch, kind: Kind) -> list[bytes] | Kind:
+        blob_id, firsts = fetch.blob_id, fetch.blob_id.block_numbers[::BLOCKS_PER_MESSAGE]
         parts: dict[int, tuple[bytes, ...]] = {}
         while (count := len(parts)) < len(firsts):
             if not self._ask(server, kind, blob_id, [first for first in firsts if first not in parts], parts):
                 return Kind.UNKNOWN
-            verdict = await self._await_answers(server, blob_id)
+            verdict = await self._await_answers(server, blob_id, fetch)
             if verdict is not None or len(parts) == count:
                 return verdict or Kind.UNKNOWN
         blocks = [*chain.from_iterable(map(parts.__getitem__, firsts))]
@@ -172,12 +172,14 @@ class BlobExchange:
         self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us())
         return True
 
-    async def _await_answers(self, server: int, blob_id: BlobId) -> Kind | None:
+    async def _await_answers(self, server: int, blob_id: BlobId, fetch: Fetch | None = None) -> Kind | None:
         """Wait until a request is answered or overdue, and return any answer other than blocks."""
         key, runtime = (server, blob_id), self._runtime
         request = self._requests[key]
         while request.unanswered and request.verdict is None and self._node.supported_version(server) is not None:
             deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
+            if fetch is not None and fetch.new_source not in (None, server):
+                deadline_us = request.progress_us + TIMEOUT_US_MIN  # The log may be waiting for this blob.
             if runtime.now_us() >= deadline_us:
                 self._overdue[key] = request.progress_us
                 if len(self._overdue) > _OVERDUE_MAX:

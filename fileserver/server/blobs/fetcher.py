@@ -130,17 +130,16 @@ class BlobFetcher:
             await self._runtime.sleep(0)  # An attempt for a blob that has been freed waits for nothing.
 
     async def _attempt(self, fetch: Fetch) -> None:
-        source = fetch.source
         fetch.outcome = await self._fetch(fetch)
-        if fetch.source != source and fetch.outcome is not Kind.BLOCKS:
+        if fetch.new_source is not None and fetch.outcome is not Kind.BLOCKS:
             fetch.outcome = await self._fetch(fetch)  # The new source may have been asked too early.
         if fetch.outcome is not Kind.BLOCKS and self._store.sealer.table.get(fetch.blob_id) is not None:
             self._note_failure(fetch.blob_id, fetch.outcome)
         self._queue.finish(fetch)
 
     async def _fetch(self, fetch: Fetch) -> Kind:
-        writer, blob_id, source = self._writer, fetch.blob_id, fetch.source
-        await writer.throttle()
+        await self._writer.throttle()
+        writer, blob_id, source, fetch.new_source = self._writer, fetch.blob_id, fetch.source, None
         if not self._is_wanted(blob_id, source):
             return Kind.GONE
         if self._states.has(blob_id):
@@ -148,7 +147,7 @@ class BlobFetcher:
         lacks_room = writer.is_behind and writer.disk_full is not None
         if lacks_room and not fetch.is_for_read:
             return Kind.UNKNOWN
-        found = await self._exchange.fetch(blob_id, source)
+        found = await self._exchange.fetch(fetch)
         if isinstance(found, Kind):  # The read error may have passed, or an operator has put the file back.
             found = await self._reader.read_damaged(blob_id) or found
         if isinstance(found, Kind):

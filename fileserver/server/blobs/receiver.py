@@ -50,8 +50,7 @@ class BlobReceiver:
 
         Call ``arrived`` before that, as soon as other servers can fetch them from this one.
         """
-        missing = [blob_id for blob_id in dict.fromkeys(ids) if not self._is_settled(blob_id)]
-        if not missing:
+        if not (missing := [blob_id for blob_id in dict.fromkeys(ids) if not self._is_settled(blob_id)]):
             arrived()
             done(True)
             return
