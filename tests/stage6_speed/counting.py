@@ -29,9 +29,12 @@ def lines_run(function: Callable[[], object]) -> int:
 
 def peak_bytes(function: Callable[[], object]) -> int:
     """Return the most memory that a function has allocated at a time. This shows a copy that takes only one line."""
+    before = sys.gettrace()
+    sys.settrace(None)  # Measuring coverage fills sets, which take 32 KiB or more at once when they grow.
     tracemalloc.start()
     try:
         function()
         return tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
+        sys.settrace(before)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tracemalloc
 from collections.abc import Callable
 from functools import partial
 
@@ -18,15 +17,7 @@ from fileserver.store.store import Store
 from fileserver.store.tables.files import path_index
 from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.store.store_commands import new_store, propose, restored, run, write
-
-
-def peak_bytes(step: Callable[[], object]) -> int:
-    tracemalloc.start()
-    try:
-        step()
-        return tracemalloc.get_traced_memory()[1]
-    finally:
-        tracemalloc.stop()
+from tests.stage6_speed.counting import peak_bytes
 
 
 def filled(files: int) -> Store:
