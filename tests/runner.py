@@ -40,7 +40,7 @@ STEPS = {
     "thorough": "also the slowest tests, with all repetitions and the check of coverage",
     "evidence": "installation, simulation, fault injection, fuzzing and the lab's own tests",
     "product": "three minutes of random steps on real programs and servers",
-    "sample": "like thorough and evidence, but with a part of the long tests, which depends on the commit",
+    "sample": "what CI adds to the default tests: the tier full, coverage, and long tests that depend on the commit",
 }
 COMBINED = {"full": ("lint", "types", "tests"), "all": ("lint", "types", "thorough", "evidence"), "quick": ("lint",)}
 FOLDERS = {name: stage.folder for name, stage in stages.STAGES.items() if name not in STEPS} | {

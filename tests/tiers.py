@@ -21,7 +21,7 @@ TIERS = {"core": CORE, "quick": QUICK, "full": FULL, "slow": SLOW, "evidence": E
 """The tier that each marker stands for. A test without any of them is in ``QUICK``."""
 LIMITS = {"core": CORE, "quick": QUICK, "full": FULL, "all": EVIDENCE}
 """The values of ``--tier``."""
-SAMPLES = 8
+SAMPLES = 16
 """The samples into which the tiers after ``FULL`` are divided."""
 WORKERS = 4
 """More than the two processors of a small machine, because many tests wait for servers."""
@@ -39,7 +39,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--sample",
         type=int,
         metavar="NUMBER",
-        help=f"run only one in {SAMPLES} of the slow tests and the evidence; consecutive numbers take turns",
+        help=f"skip the quick tests, and run one in {SAMPLES} of the slow ones and the evidence; numbers take turns",
     )
     group.addoption("--shuffle", type=int, metavar="SEED", help="run the files, and their tests, in random order")
 
@@ -137,6 +137,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     limit, repeated = limit_of(config), _repeated(config)
     left_out = {item for item in items if tier_of(item) > limit and item.nodeid not in repeated}
     if config.option.sample is not None:
+        left_out |= {item for item in items if tier_of(item) <= QUICK}  # CI has just run them.
         # Neighbours cost about the same, so taking every nth test gives samples of similar length.
         long = [item for item in items if tier_of(item) > FULL and not item.get_closest_marker("in_every_sample")]
         left_out |= {item for number, item in enumerate(long) if (number - config.option.sample) % SAMPLES}

@@ -141,9 +141,9 @@ def test_consecutive_samples_have_all_of_the_evidence(run):
 
 
 @pytest.mark.slow
-def test_each_sample_has_the_full_tier_and_one_of_them_has_a_slow_test(run):
+def test_each_sample_has_the_rest_of_the_full_tier_and_one_of_them_has_a_slow_test(run):
     sampled = [name for number in range(tiers.SAMPLES) for name in chosen_by(run, thorough_steps(1, [], number))]
-    assert sorted(sampled) == sorted([*{*FULL} - {"short"}] * tiers.SAMPLES + ["slow_case[1]"])
+    assert sorted(sampled) == sorted([*{*FULL} - {*QUICK, "short"}] * tiers.SAMPLES + ["slow_case[1]"])
 
 
 def test_a_seed_stands_for_one_order(run):
