@@ -126,7 +126,8 @@ class BlobExchange:
         voucher = source.server if source is not None and source.has_vouched else None
         others = {*raft.configuration.members, raft.leader_id, source and first} - {None, raft.server_id}
         for server in sorted(filter(None, others), key=lambda each: (each != first, each == raft.leader_id, each)):
-            found = await self._fetch_from(server, fetch, Kind.CLAIM if server == voucher else Kind.REQUEST)
+            kind = Kind.CLAIM if server == voucher else Kind.REQUEST
+            found = await self._fetch_from(server, fetch.blob_id, kind, fetch if outcome is Kind.UNKNOWN else None)
             if isinstance(found, list):
                 self._preferred = server
                 return found
@@ -142,8 +143,8 @@ class BlobExchange:
         asked = [blob_id for blob_id in ids if self._ask(server, Kind.PROBE, blob_id, [0], {})]
         return {blob_id: await self._await_answers(server, blob_id) for blob_id in asked}
 
-    async def _fetch_from(self, server: int, fetch: Fetch, kind: Kind) -> list[bytes] | Kind:
-        blob_id, firsts = fetch.blob_id, fetch.blob_id.block_numbers[::BLOCKS_PER_MESSAGE]
+    async def _fetch_from(self, server: int, blob_id: BlobId, kind: Kind, fetch: Fetch | None) -> list[bytes] | Kind:
+        firsts = blob_id.block_numbers[::BLOCKS_PER_MESSAGE]
         parts: dict[int, tuple[bytes, ...]] = {}
         while (count := len(parts)) < len(firsts):
             if not self._ask(server, kind, blob_id, [first for first in firsts if first not in parts], parts):
@@ -178,8 +179,8 @@ class BlobExchange:
         request = self._requests[key]
         while request.unanswered and request.verdict is None and self._node.supported_version(server) is not None:
             deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
-            if fetch is not None and fetch.new_source not in (None, server):
-                deadline_us = request.progress_us + TIMEOUT_US_MIN  # The log may be waiting for this blob.
+            if fetch is not None and fetch.source is not None and fetch.source.server != server:
+                deadline_us = request.progress_us + TIMEOUT_US_MIN  # The log may wait, and the source can still send.
             if runtime.now_us() >= deadline_us:
                 self._overdue[key] = request.progress_us
                 if len(self._overdue) > _OVERDUE_MAX:

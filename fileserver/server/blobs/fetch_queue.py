@@ -28,8 +28,6 @@ class Fetch:
 
     blob_id: BlobId
     source: FirstPeer | None = None
-    new_source: int | None = None
-    """The server that has become the source since the attempt began. Other servers then get only a short timeout."""
     callbacks: list[Callable[[Fetch], None]] = attrs.field(factory=list)
     is_for_read: bool = False
     outcome: Kind = Kind.UNKNOWN
@@ -76,8 +74,8 @@ class FetchQueue:
             fetch = self._waiting[blob_id] = Fetch(blob_id)
             self._work.notify_all()
         fetch.is_for_read |= is_for_read
-        if source is not None and source != fetch.source and (source.has_vouched or fetch.source is None):
-            fetch.source, fetch.new_source = source, source.server
+        if source is not None and (source.has_vouched or fetch.source is None):
+            fetch.source = source
         if done is not None:
             fetch.callbacks.append(done)
             if (source is None or source.has_vouched) and blob_id in self._waiting:

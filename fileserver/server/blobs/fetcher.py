@@ -130,16 +130,17 @@ class BlobFetcher:
             await self._runtime.sleep(0)  # An attempt for a blob that has been freed waits for nothing.
 
     async def _attempt(self, fetch: Fetch) -> None:
+        source = fetch.source
         fetch.outcome = await self._fetch(fetch)
-        if fetch.new_source is not None and fetch.outcome is not Kind.BLOCKS:
+        if fetch.source != source and fetch.outcome is not Kind.BLOCKS:
             fetch.outcome = await self._fetch(fetch)  # The new source may have been asked too early.
         if fetch.outcome is not Kind.BLOCKS and self._store.sealer.table.get(fetch.blob_id) is not None:
             self._note_failure(fetch.blob_id, fetch.outcome)
         self._queue.finish(fetch)
 
     async def _fetch(self, fetch: Fetch) -> Kind:
-        await self._writer.throttle()
-        writer, blob_id, source, fetch.new_source = self._writer, fetch.blob_id, fetch.source, None
+        writer, blob_id, source = self._writer, fetch.blob_id, fetch.source
+        await writer.throttle()
         if not self._is_wanted(blob_id, source):
             return Kind.GONE
         if self._states.has(blob_id):

@@ -88,11 +88,11 @@ def test_no_change_waits_for_a_blob_that_one_follower_lacks(cluster: Cluster) ->
 def test_an_entry_does_not_wait_long_for_a_follower_that_once_answered_late(cluster: Cluster) -> None:
     leader, lacking, late = roles(cluster)
     cluster.pause(late, 10 * SECOND_US)
-    for name, pause_us in (b"first", 10 * SECOND_US), (b"second", 0):
-        # The leader seems silent, so the other follower is asked. Its first answer is late, and its second is lost.
+    for name, lost_ms, pause_us in (b"first", 1500, 10 * SECOND_US), (b"second", cluster.rng.choice((1500, 3500)), 0):
+        # The leader seems silent, so the other follower is asked. Its first answer is late, and the others are lost.
         cluster.network.lets_pass = without_content_for(lacking)
         ask = cluster.ask(leader, upload(cluster, name))
-        cluster.run_for(1500 * MILLISECOND_US)
+        cluster.run_for(lost_ms * MILLISECOND_US)
         cluster.network.lets_pass = None
         cluster.finish_asks(ask)
         cluster.run_for(pause_us)
