@@ -39,6 +39,7 @@ class Pruner:
     """Returns once a batch has been applied."""
     _sleep: Callable[[int], Awaitable[None]]
     _is_leader: Callable[[], bool]
+    """False while a new leader replays its log, since a search would hold blobs whose files are already removed."""
     _clock_us: Callable[[], int]
     _date: ClusterDate
 
@@ -75,7 +76,5 @@ class Pruner:
 
 def pruner_for(service: Service, node: Node, runtime: Runtime, date: ClusterDate) -> Pruner:
     """Return the pruner of a server in a cluster."""
-    execute = partial(execute_batch, node, runtime)
-    return Pruner(
-        service.store, service.scheduler, execute, runtime.sleep, lambda: node.raft.is_leader, service.clock_us, date
-    )
+    execute, is_leader = partial(execute_batch, node, runtime), lambda: node.is_up_to_date_leader
+    return Pruner(service.store, service.scheduler, execute, runtime.sleep, is_leader, service.clock_us, date)
