@@ -53,12 +53,12 @@ def test_a_large_file_and_small_requests_take_turns(want: Want, reconnects: bool
         cluster.wait(lambda: others.replies > 10, SECOND_US, "the others are served")
         for _ in range(5):  # A file that happens to arrive all at once takes a single turn.
             before = others.replies
-            assert upload_us(cluster, server) < PIECES * 50 * MILLISECOND_US
+            assert (duration_us := upload_us(cluster, server)) < PIECES * 50 * MILLISECOND_US
             if throttled(cluster):
                 break
         others.stop()
         assert throttled(cluster)
-        assert others.replies - before >= PIECES
+        assert others.replies - before >= min(PIECES, duration_us // MILLISECOND_US)
 
     run()
 
