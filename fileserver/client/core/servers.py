@@ -133,9 +133,10 @@ class Servers:
 
     def learn_cluster(self, status: ServerStatus, connection: Connection) -> None:
         """Follow the cluster in a status from a given address. Leftover servers without a leader replace no cluster."""
-        if connection.server in self._given and _cluster_in(status) is not None:
+        if connection.server in self._given and (found := _cluster_in(status)) is not None:
             self._has_tried_given = True
-            if self.cluster_id is None or status.json.get("leader", 0) is not None:
+            may_be_late = connection.replacements != self.replacements  # Sent before the cluster was replaced.
+            if self.cluster_id in (None, found) or (status.json.get("leader", 0) is not None and not may_be_late):
                 self._follow(status, connection)
 
     def learn_members(self, status: ServerStatus, connection: Connection) -> None:
@@ -189,6 +190,7 @@ class Servers:
         for server in sorted(self._given, key=self._last_failure):
             half_time = (self._driver.now() + until) / 2
             with suppress(AttemptError), closing(await self._connect(server, half_time)) as connection:
+                connection.replacements = self.replacements
                 await connection.check(half_time, needs_leader=False)
                 self.learn_cluster(connection.status, connection)
                 if connection.status.cluster_id:

@@ -5,6 +5,7 @@ import pickle
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from fileserver.client import Address, Client, File, NotAppliedError
 from fileserver.client.core.failures import AttemptError, OtherClusterError
@@ -104,6 +105,29 @@ async def test_neither_silence_nor_a_leftover_server_replaces_the_cluster(mishap
                 await in_thread(lambda: client.stat("a"))
                 client.close()
             assert (client.session.servers.cluster_id, client.session.servers.replacements) == ("a", 0)
+
+
+async def test_a_late_status_does_not_bring_a_replaced_cluster_back():
+    """That would count as a break, and end the locks that the client holds in the successor."""
+    is_asked, is_replaced = trio.Event(), trio.Event()
+
+    class Late(Member):
+        async def serve(self, stream):
+            async for request in stream:
+                if self.requests:
+                    is_asked.set()
+                    await is_replaced.wait()
+                await stream.send_all(self._reply_to(bytes(request)))
+
+    async with scripted(Late("a", FOUND), Member("b", FOUND, predecessors=["a"])) as given:
+        with Client(given) as client:
+            await in_thread(lambda: client.stat("a"))
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(in_thread, client.status)
+                await is_asked.wait()
+                await in_thread(lambda: client.stat("a"))
+                is_replaced.set()
+            assert (client.session.servers.cluster_id, client.session.servers.breaks) == ("b", 0)
 
 
 async def test_a_copy_of_a_client_does_not_take_learned_addresses_for_given_ones():
