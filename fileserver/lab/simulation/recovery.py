@@ -127,10 +127,16 @@ class _Recovery:
         bound_us += self._snapshot_us() + self._entries_us() + self._founding_us() + self._replay_us() + self._room_us()
         # A save that began while the disk was slow still takes as long as that.
         bound_us += max(0, *(server.calls_done_us - begun_us for server in self._servers))
+        bound_us += self._lengthened_timeout_us()
         if not self._loop.run_while(lambda: not all(probe.is_done for probe in self._probes), begun_us + bound_us):
             waiting = [probe.server.server_id for probe in self._probes if not probe.is_done]
             raise Violation(f"servers {waiting} did not work within {bound_us / 1e6:g} s: {self._describe()}")
         return self._loop.now_us - begun_us
+
+    def _lengthened_timeout_us(self) -> int:
+        """Return what is left of an election timeout that a slow vote has lengthened during the faults."""
+        slow = [server for server in self._servers if server.up and server.node.raft.votes_are_slow]
+        return max([0, *(each.node.raft.election_timer.deadline_us - each.clock.now_us() for each in slow)])
 
     def _snapshot_us(self) -> int:
         """Return how long it may take to send a snapshot to a server that needs one.
