@@ -18,8 +18,7 @@ version  what is new
          quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`;
          `CheckTags`; `AddKey`; batches have puts in columns, and the history has them in rows of plain writes;
          files have identities; `CheckIdentity`; `SetAttributes`; leases and locks
-4        the commands that are declared with it, and whatever asks for `VERSION_4`
-5        the commands that are declared with it, and whatever asks for `VERSION_5`
+later    the commands that are declared with it, and whatever asks for its constant, such as `VERSION_4`
 =======  ==========================================================================================================
 """
 
