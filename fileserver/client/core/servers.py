@@ -135,8 +135,9 @@ class Servers:
         """Follow the cluster in a status from a given address. Leftover servers without a leader replace no cluster."""
         if connection.server in self._given and (found := _cluster_in(status)) is not None:
             self._has_tried_given = True
-            may_be_late = connection.replacements != self.replacements  # Sent before the cluster was replaced.
-            if self.cluster_id in (None, found) or (status.json.get("leader", 0) is not None and not may_be_late):
+            if found != self.cluster_id and connection.replacements != self.replacements:  # The status may be late.
+                raise AttemptError(f"{connection.server}: the cluster was replaced while this connection was open")
+            if self.cluster_id is None or status.json.get("leader", 0) is not None:
                 self._follow(status, connection)
 
     def learn_members(self, status: ServerStatus, connection: Connection) -> None:
@@ -198,8 +199,7 @@ class Servers:
         self._has_tried_given = True
 
     def _next(self) -> Address:
-        addresses = self.addresses
-        turn = self._turn % len(addresses)
+        turn = self._turn % len(addresses := self.addresses)
         self._turn += 1
         return min([*self._preferred, *addresses[turn:], *addresses[:turn]], key=self._last_failure)
 

@@ -192,13 +192,13 @@ class Contender:
         return None
 
     async def _take(self) -> LockFile | None:
-        """Acquire the lock if nobody has it, and leave the queue at the same instant."""
+        """Acquire the lock if it is free, and leave the queue at that instant. A replaced cluster's grant is void."""
         if self._is_stopped:
             return None
         name, content, seconds, _ = self._terms
         process = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
         lock_file = LockFile(name, seconds, process if content is None else content)
-        request = lock_file.request(self._now())
+        request, breaks = lock_file.request(self._now()), self._session.servers.breaks
         if self._place.version:  # The result is the last version, so the lock has to come last.
             request = Proposal((Delete(self._place.entry), *request.commands), is_transaction=True)
         try:
@@ -218,7 +218,7 @@ class Contender:
                 raise
             await self._pause(_POLL_SECONDS)
             return None
-        return lock_file if lock_file.seconds_left(self._now()) else None
+        return lock_file if lock_file.seconds_left(self._now()) and breaks == self._session.servers.breaks else None
 
     async def _may_pass(self, refusal: BadRequestError) -> bool:
         """Return whether the lock may have been refused only because other contenders have used up a quota."""

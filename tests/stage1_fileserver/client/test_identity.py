@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from fileserver.client import Address, Client, File, NotAppliedError
+from fileserver.client import Address, Client, File, LockHeldError, NotAppliedError
+from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import AttemptError, OtherClusterError
 from fileserver.client.core.retries import Patience, Retries
 from fileserver.client.session import KnownServers
@@ -107,27 +108,60 @@ async def test_neither_silence_nor_a_leftover_server_replaces_the_cluster(mishap
             assert (client.session.servers.cluster_id, client.session.servers.replacements) == ("a", 0)
 
 
+class Late(Member):
+    """A server that holds back its reply to one request."""
+
+    held = None
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._is_asked, self._may_reply = trio.Event(), trio.Event()
+
+    async def serve(self, stream):
+        async for request in stream:
+            if self.held and self.held in request:
+                self._is_asked.set()
+                await self._may_reply.wait()
+            await stream.send_all(self._reply_to(bytes(request)))
+
+    async def be_replaced_during(self, client, action, held):
+        """Let one thread of a client reach the next cluster, while another one waits for this server."""
+        await in_thread(lambda: client.stat("a"))
+        self.held = held
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(in_thread, action)
+            await self._is_asked.wait()
+            await in_thread(lambda: client.stat("a"))
+            self._may_reply.set()
+
+
 async def test_a_late_status_does_not_bring_a_replaced_cluster_back():
     """That would count as a break, and end the locks that the client holds in the successor."""
-    is_asked, is_replaced = trio.Event(), trio.Event()
-
-    class Late(Member):
-        async def serve(self, stream):
-            async for request in stream:
-                if self.requests:
-                    is_asked.set()
-                    await is_replaced.wait()
-                await stream.send_all(self._reply_to(bytes(request)))
-
-    async with scripted(Late("a", FOUND), Member("b", FOUND, predecessors=["a"])) as given:
+    old = Late("a", FOUND)
+    async with scripted(old, Member("b", FOUND, predecessors=["a"])) as given:
         with Client(given) as client:
-            await in_thread(lambda: client.stat("a"))
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(in_thread, client.status)
-                await is_asked.wait()
-                await in_thread(lambda: client.stat("a"))
-                is_replaced.set()
+            await old.be_replaced_during(client, client.status, b"status")
             assert (client.session.servers.cluster_id, client.session.servers.breaks) == ("b", 0)
+
+
+async def test_no_change_follows_a_late_status(monkeypatch):
+    monkeypatch.setattr(Connection, "needs_check", lambda _connection, _call: True)  # As after a second of rest.
+    old, new = Late("a", FOUND, b"OK 7\r\n"), Member("b", FOUND, b"OK 8\r\n", predecessors=["a"])
+    async with scripted(old, new) as given:
+        with Client(given) as client:
+            await old.be_replaced_during(client, lambda: client.write("b", b""), b"status")
+    assert (len(old.requests), len(new.requests)) == (1, 2)
+
+
+async def test_a_lock_that_a_replaced_cluster_has_granted_is_not_held():
+    def acquire():
+        with pytest.raises(LockHeldError), client.lock("lock", wait_seconds=0):
+            pass
+
+    old = Late("a", FOUND, b"LIST 0\r\n\r\n", b"OK 7\r\n")
+    async with scripted(old, Member("b", FOUND, *[b"ERR_FILE_NOT_FOUND\r\n"] * 3)) as given:
+        with Client(given) as client:
+            await old.be_replaced_during(client, acquire, b"once ")
 
 
 async def test_a_copy_of_a_client_does_not_take_learned_addresses_for_given_ones():
