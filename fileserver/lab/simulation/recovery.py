@@ -33,6 +33,7 @@ from fileserver.store.tables.history.slots import CHANGE_BYTES
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from raftnode.storage.errors import EntriesGone, LogCorrupt
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
+from statemachine.state.election_timer import LENGTHENED_MAX
 
 AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient | Program
 
@@ -136,7 +137,9 @@ class _Recovery:
     def _lengthened_timeout_us(self) -> int:
         """Return what is left of an election timeout that a slow vote has lengthened during the faults."""
         slow = [server for server in self._servers if server.up and server.node.raft.votes_are_slow]
-        return max([0, *(each.node.raft.election_timer.deadline_us - each.clock.now_us() for each in slow)])
+        ends_us = [each.clock.true_us(each.node.raft.election_timer.deadline_us) for each in slow]
+        left_us = max([self._loop.now_us, *ends_us]) - self._loop.now_us
+        return min(left_us, LENGTHENED_MAX * self._options.raft.election_timeout_us_max)
 
     def _snapshot_us(self) -> int:
         """Return how long it may take to send a snapshot to a server that needs one.
