@@ -60,10 +60,11 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
         contents = check_directory(directory)
         config = None if config_file is None else load_config(config_file)
         members = members_file.read(directory, config)
-        if members is not None and config is not None:
-            members = first_members(members, config)
         if contents is None or members is None:
             fail(f"{directory} has no files of a server")
+        if contents.server_id not in members.servers and contents.members is not None:
+            members = Members(contents.members, contents.index)  # The file is written later than the log.
+        members = members if config is None else first_members(members, config)
         if contents.server_id not in members.servers:
             fail(
                 f"server {contents.server_id} isn't a member of its cluster, which has {named(members.servers)}: "
@@ -72,9 +73,8 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
         _refuse_if_the_cluster_works(contents.server_id, members, _tls_for(directory, config, contents.server_id))
         require_not_replaced(directory)
         _ask(directory, contents, members, yes=yes)
-        new = new_cluster.make_new_cluster(
-            OsFileSystem(), directory, members.servers[contents.server_id], time.time_ns() // 1000
-        )
+        member = members.servers[contents.server_id]
+        new = new_cluster.make_new_cluster(OsFileSystem(), directory, member, time.time_ns() // 1000)
         new_cluster.record(directory, new)
     except DirectoryInUse as error:
         fail(f"{error}: stop it first")
@@ -106,8 +106,7 @@ def _say_what_follows(directory: Path, server: int) -> None:
     print(f"start it with {start}\nand add others with {as_typed('bin/fs members add')}")
     print("these have to start with empty directories")
     print('set "new_cluster": false in every cluster.json, so that no empty server starts another cluster')
-    old = [str(path) for path in servers_in(parent) if path != directory.absolute()]
-    if old:
+    if old := [str(path) for path in servers_in(parent) if path != directory.absolute()]:
         print(f"first move these away, which belong to the old cluster: {', '.join(old)}")
 
 

@@ -16,6 +16,7 @@ from raftnode.storage.filesystem import FileSystem, VerifyingFileSystem
 from raftnode.storage.log_recovery import Torn, find_log, find_owner
 from raftnode.storage.recovery import choose_snapshot
 from raftnode.storage.snapshots import SnapshotStore, find_snapshots
+from statemachine.interface.configuration import Configuration
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -29,6 +30,7 @@ class DirectoryContents:
     """The last entry. It counts if two servers have the same term."""
     files: int
     version: int
+    members: Configuration | None
     torn: Torn | None
     """A save that a crash interrupted."""
     damaged_snapshots: tuple[SnapshotCorrupt, ...]
@@ -75,21 +77,20 @@ def check(directory: Path) -> DirectoryContents | None:
         log = find_log(filesystem, directory, names, owner, 0 if newest is None else newest.index)
         assert log is not None, "the owner was found there"
         snapshot, is_stale = choose_snapshot(log, snapshots)
-        first_index = 1 if snapshot is None else snapshot.index + 1
-        stretches = () if is_stale else log.stretches_from(first_index)
+        stretches = () if is_stale else log.stretches_from(1 if snapshot is None else snapshot.index + 1)
         in_log: set[BlobId] = set()
         files, replica = replay(store, snapshot, stretches, lambda blob: in_log.add(blob.id))
         damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files, in_log)
     finally:
         if lock is not None:
             filesystem.close(lock)
-    last_term = stretches[-1].term if stretches else snapshot.term if snapshot is not None else 0
     return DirectoryContents(
         server_id=owner.server_id,
-        term=last_term,
+        term=stretches[-1].term if stretches else 0 if snapshot is None else snapshot.term,
         index=replica.applied_index,
         files=files.files,
         version=files.version,
+        members=replica.members,
         torn=log.torn,
         damaged_snapshots=tuple(damaged),
         damaged_content=tuple(damaged_content),

@@ -44,6 +44,7 @@ async def test_one_server_goes_on_alone_and_others_join_it(make_cluster: MakeClu
     assert "`recover` has replaced this server's cluster" in cluster.log(other)
     await voters_are(cluster, survivor, survivor)()
     shutil.rmtree(cluster.place(other))
+    earlier_members = (cluster.place(survivor) / "members.json").read_bytes()
     change(cluster, (survivor,), "add", *pairs(cluster, other))
     config = json.loads(cluster.config_file.read_bytes())
     config["servers"] = [server for server in config["servers"] if server["id"] == survivor]
@@ -54,6 +55,7 @@ async def test_one_server_goes_on_alone_and_others_join_it(make_cluster: MakeClu
     assert (await cluster.status(other))["predecessors"] == [first_id]
 
     cluster.kill(survivor, other)
+    (cluster.place(other) / "members.json").write_bytes(earlier_members)  # As if it had died just after it had joined.
     assert run_program("fileserver", "recover", "--yes", cluster.place(other)).returncode == 0
     await cluster.start(other)
     assert (await cluster.status(other))["predecessors"] == [second_id, first_id]

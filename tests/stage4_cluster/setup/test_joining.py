@@ -18,7 +18,6 @@ from fileserver.config import Address, load_config
 from fileserver.model.admin import Invite
 from fileserver.model.join_tokens import JoinToken
 from fileserver.server.certificates.renewal import renew_if_due
-from fileserver.server.directory import members_file
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site
 from tests.support.processes import Process
@@ -318,9 +317,6 @@ def test_a_container_waits_until_a_mistaken_recover_is_undone(site, tmp_path):
         assert machine.prepare("join", site.join_token).returncode == 0
         machine.start()
     first.wait_for_voters(1, 2, 3)
-    # Recover reads the members from a file, which a server writes a moment after they have changed.
-    place = third.directory / "server-3"
-    until(lambda: (it := members_file.read(place, None)) and 3 in it.configuration.voters, PATIENCE_SECONDS)
     third.kill()
     assert site.fs(first, "write", "precious", "old").returncode == 0
     for machine in (first, second):
