@@ -273,7 +273,8 @@ class FaultInjector:
         if leader is not None:
             present = leader.node.raft.configuration
             is_complete = present.is_settled and present.voters == {server.server_id for server in wanted}
-            if is_complete and not any(server.has_left for server in wanted):
+            is_deposed = any(it.up and it.node.raft.current_term > leader.node.raft.current_term for it in wanted)
+            if is_complete and not is_deposed and not any(server.has_left for server in wanted):
                 return
             self._change_members(leader, wanted)
         for server in wanted:
