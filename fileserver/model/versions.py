@@ -26,13 +26,14 @@ from __future__ import annotations
 
 from typing import Final
 
-FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0"}
+FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0"}
 """The first release that supports each version."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 PREVIOUS_VERSION: Final = 4
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
 VERSION_5: Final = 5
+VERSION_6: Final = 6
 """The open version: no release has it yet, so it is the only one whose behaviour may change."""
 
 # For replaying the logs of older releases with the results that they had.

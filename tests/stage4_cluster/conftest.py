@@ -23,7 +23,7 @@ from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 pytestmark = pytest.mark.full
 
 _FIGURE = "figure"
-RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439", "0.4.0": "aa5ff649", "0.5.0": "2135a4dd"}
+RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439", "0.4.0": "aa5ff649", "0.5.0": "2135a4dd", "0.6.0": "1cf38227"}
 """The commit of each."""
 
 
@@ -120,8 +120,14 @@ def release_0_5(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
+def release_0_6(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.6.0, which has cluster version 5."""
+    return _checkout_of(RELEASES["0.6.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
 def previous_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the only release that can share a cluster with this one."""
+    """Return a folder with the oldest release that can share a cluster with this one."""
     return _checkout_of(RELEASES[FIRST_RELEASES[PREVIOUS_VERSION]], tmp_path_factory)
 
 

@@ -20,7 +20,7 @@ from typing import Final
 from fileserver.client import Client, TlsFiles
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from tests.support import ports
 from tests.support.clusters import (
     READY_SECONDS,
@@ -62,7 +62,7 @@ class AgedCluster(Cluster):
         self.configure(1, 2, 3)
         self.checkout = previous_release
         await self.start()
-        await self._reach_version(SUPPORTED_VERSION - 1)
+        await self._reach_version(PREVIOUS_VERSION)
         self.token = self.fs(1, "users add root --admin ''").strip()
         self.fs(1, "users remove anyone")
         self.fs(1, "keep shop/ --days 30")

@@ -126,7 +126,7 @@ async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
     return seen
 
 
-@pytest.mark.parametrize("release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5"])
+@pytest.mark.parametrize("release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5", "release_0_6"])
 async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
@@ -187,7 +187,7 @@ def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
     return [json.loads(reply.splitlines()[1]) | {"identity": None} for reply in replies]
 
 
-@pytest.mark.parametrize(("release", "backup_format"), [("release_0_4", 3), ("release_0_5", 4)])
+@pytest.mark.parametrize(("release", "backup_format"), [("release_0_4", 3), ("release_0_5", 4), ("release_0_6", 4)])
 async def test_the_kept_versions_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, backup_format: int, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
@@ -227,11 +227,12 @@ async def test_the_kept_versions_of_an_earlier_release_open(
 
 
 @pytest.mark.slow
-async def test_sealed_files_old_tokens_and_backup_directories_of_release_0_5_open(
-    make_cluster: MakeCluster, release_0_5: Path, tmp_path: Path
+@pytest.mark.parametrize("release", ["release_0_5", "release_0_6"])
+async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     cluster, restored = make_cluster(1, snapshot_log_bytes=300_000), make_cluster(1)
-    cluster.checkout = release_0_5
+    cluster.checkout = checkout = request.getfixturevalue(release)
     await cluster.start()
     address, files = f"127.0.0.1:{cluster.port(1)}", {f"medium/{each}": noise(each, 20_000) for each in range(30)}
     with Client(address) as client:
@@ -245,7 +246,7 @@ async def test_sealed_files_old_tokens_and_backup_directories_of_release_0_5_ope
             for name in names:
                 client.write(name, files[name])
             command = program_command("fs", "--servers", address, "backup", "--with-keys", "--into", tmp_path / "all")
-            await trio.run_process(command, env=program_environment(release_0_5) | job, capture_stdout=True)
+            await trio.run_process(command, env=program_environment(checkout) | job, capture_stdout=True)
 
     async def has_sealed() -> bool:
         return any(path.is_file() for path in (cluster.place(1) / "content").rglob("*"))
