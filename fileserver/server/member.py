@@ -18,7 +18,7 @@ from fileserver.config import Address, ClusterConfig
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.machine import PREVIOUS, SUPPORTED
+from fileserver.server.backend.machine import PREVIOUS, SERVED, SUPPORTED
 from fileserver.server.backend.members import announcement_of
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
@@ -190,8 +190,7 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
     return NodeOptions(
         server_id=server_id,
         configuration=members,
-        supported_version=SUPPORTED,
-        oldest_version=PREVIOUS,
+        versions=SERVED,
         started_at_ms=time.time_ns() // 1_000_000,
         raft=Options(
             election_timeout_us_min=config.election_timeout_min_us,

@@ -136,12 +136,12 @@ class Node:
         self._storage = storage
         self._transport = transport
         self._log = log
-        self.replica: Final = Replica(machine, options.supported_version.number)
+        self.replica: Final = Replica(machine, options.versions[-1].number)
         if recovered.snapshot is not None:
             load_at_start(self.replica, storage.snapshots, recovered.snapshot)
         self._required_version = max(self.replica.version, _version_in(recovered))
         """Other servers have to support it, even while this one hasn't applied its log."""
-        require_supported(self._required_version, options.supported_version.number)
+        require_supported(self._required_version, options.versions[-1].number)
         if self._required_version != FIRST_VERSION:
             transport.require_version(self._required_version)
         self._version = FIRST_VERSION
@@ -163,7 +163,7 @@ class Node:
             new_nonce(generator, options.started_at_ms),
             self._send_proposals,
         )
-        self._proposer.is_paused = self._version < options.oldest_version
+        self._proposer.is_paused = self._version < options.versions[0]
         self.submissions: Final = self._proposer.submissions
         """This server's batches that have no result yet."""
         self._barriers = ReadBarriers()
@@ -295,7 +295,7 @@ class Node:
     def supported_version(self, server_id: int) -> int | None:
         """Return the highest cluster version that a server supports; None if it isn't connected to this one."""
         if server_id == self.options.server_id:
-            return self.options.supported_version.number
+            return self.options.versions[-1].number
         return self._transport.supported_version(server_id)
 
     @property
@@ -367,7 +367,7 @@ class Node:
             self.removed.set()
         if (raft.leader_id, raft.current_term) != self._followed:
             self._notice_leader()
-        if self._version.number < self.options.supported_version.number:
+        if self._version.number < self.options.versions[-1].number:
             self._follow_version(now_us)
         if (waiting_bytes := application.waiting_bytes) is not None and self._proposer.is_batch_due(waiting_bytes):
             self._add_batch(application.next_batch(), now_us)
@@ -489,7 +489,7 @@ class Node:
 
         A leader first applies the entries of earlier terms, which may have raised it already.
         """
-        raft, oldest, supported = self.raft, self.options.oldest_version, self.options.supported_version
+        raft, oldest = self.raft, self.options.versions[0]
         version = self.replica.version
         if version != self._version:
             self._version = version
@@ -501,7 +501,7 @@ class Node:
             return
         if raft.is_leader:
             servers = raft.configuration.members | raft.progress.keys()  # Removed ones may still get entries.
-            target = supported if self._all_support(servers, supported) else oldest
+            target = max((it for it in self.options.versions if self._all_support(servers, it)), default=oldest)
             if version.number < target.number:
                 self._appender.append_upgrade(target, now_us)
         elif self._proposer.is_paused and self._is_held_back_by(raft.leader_id):
@@ -511,8 +511,8 @@ class Node:
         """Return whether a leader of an earlier release waits for a missing member before it raises the version."""
         return (
             self.replica.applied_index >= self.raft.known_commit_index
-            and 0 < (self.supported_version(leader_id) or 0) < self.options.supported_version.number
-            and not self._all_support(self.raft.configuration.members, self.options.oldest_version)
+            and 0 < (self.supported_version(leader_id) or 0) <= self.options.versions[0].number
+            and not self._all_support(self.raft.configuration.members, self.options.versions[0])
         )
 
     def _all_support(self, servers: Iterable[int], version: ClusterVersion) -> bool:
@@ -582,7 +582,7 @@ class Node:
             applied_bytes = self._apply_entries(now_us)
             self.clock.observe(replica.clock_us, now_us)
             self._snapshots.check(applied_bytes)
-            is_version_low = self._version.number < self.options.supported_version.number
+            is_version_low = self._version.number < self.options.versions[-1].number
             may_change_version = is_version_low and (raft.is_leader or replica.version != self._version)
             if replica.applied_index < raft.commit_index or may_change_version:
                 self.wake()

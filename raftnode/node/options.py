@@ -17,10 +17,8 @@ class NodeOptions:
     server_id: int
     configuration: Configuration
     raft: Options = attrs.field(factory=Options)
-    supported_version: ClusterVersion = FIRST_VERSION
-    """The highest cluster version that the application knows."""
-    oldest_version: ClusterVersion = FIRST_VERSION
-    """The lowest cluster version in which the application can serve."""
+    versions: tuple[ClusterVersion, ...] = (FIRST_VERSION,)
+    """The cluster versions in which the application can serve, from the oldest to the highest that it supports."""
     started_at_ms: int = 0
     """The date of this start, in milliseconds since 1970. If the server founds a cluster, its id has this date."""
     snapshot_log_bytes: int = 64 << 20

@@ -16,8 +16,9 @@ from fileserver.store.store import Store
 from raftnode.sessions.entries import BadEntry
 from raftnode.versions import ClusterVersion
 
-SUPPORTED: Final = ClusterVersion(SUPPORTED_VERSION, FIRST_RELEASES[SUPPORTED_VERSION])
-PREVIOUS: Final = ClusterVersion(PREVIOUS_VERSION, FIRST_RELEASES[PREVIOUS_VERSION])
+SERVED: Final = tuple(ClusterVersion(it, FIRST_RELEASES[it]) for it in range(PREVIOUS_VERSION, SUPPORTED_VERSION + 1))
+PREVIOUS: Final = SERVED[0]
+SUPPORTED: Final = SERVED[-1]
 
 
 class StoreMachine:

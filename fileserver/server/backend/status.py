@@ -49,7 +49,7 @@ def status_of(
         predecessors=[f"{each:x}" for each in node.replica.predecessors],
         release=__version__,
         build=build_id(),
-        supported_version=node.options.supported_version.number,
+        supported_version=node.options.versions[-1].number,
         cluster_version=store.cluster_version,
         role=_role(raft),
         leader=raft.leader_id,

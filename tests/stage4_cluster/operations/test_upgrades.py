@@ -85,6 +85,38 @@ async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, p
         assert re.match(refusal.encode(), await client.ask(NEW_REQUEST))
 
 
+@pytest.mark.parametrize("leader", [1, 2], ids=["led by this release", "led by 0.6.0"])
+async def test_the_version_rises_as_far_as_all_members_support(
+    make_cluster: MakeCluster, release_0_5: Path, release_0_6: Path, leader: int
+) -> None:
+    async def upgrade(server: int, checkout: Path) -> None:
+        cluster.checkout = checkout
+        await cluster.stop(server)
+        await cluster.start(server)
+
+    async def hand_over() -> bool:
+        async with connected(cluster.port(await cluster.leader())) as client:
+            await client.ask(b"leader %d\r\n" % leader)
+        return await cluster.leader() == leader
+
+    cluster = make_cluster(3)
+    cluster.checkout = release_0_5
+    await cluster.start()
+    await eventually("the old version is in use", lambda: uses_version(cluster, 1, 4))
+    await upgrade(1, ROOT)
+    await upgrade(2, release_0_6)
+    async with connected(cluster.port(1)) as client:
+        refusal = b"version 5, and the cluster uses 4: start server 3 with release 0.6.0 or later"
+        assert refusal in await client.ask(b"revoke-secrets anna\r\n")
+        await eventually("the chosen server leads", hand_over)
+        await upgrade(3, ROOT)
+        await eventually("the version of 0.6.0 is in use", lambda: uses_version(cluster, 1, 5))
+        assert b"cluster version" not in await client.ask(b"revoke-secrets anna\r\n")
+    await cluster.same_everywhere()
+    await upgrade(2, ROOT)
+    await eventually("the cluster version rises", lambda: has_risen(cluster))
+
+
 async def test_a_server_that_has_not_caught_up_refuses_nothing_for_good(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3)
     cluster.prefix = WITH_A_NEW_COMMAND

@@ -32,7 +32,7 @@ from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine
+from fileserver.server.backend.machine import PREVIOUS, SERVED, SUPPORTED, StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.blobs.blob_store import BlobStore
@@ -675,8 +675,7 @@ class SimulatedServer:
                         snapshot_log_bytes=self.options.snapshot_log_bytes,
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
-                        supported_version=self.release,
-                        oldest_version=PREVIOUS,
+                        versions=tuple(each for each in SERVED if each <= self.release),
                     ),
                     self.storage,
                     recovered,
@@ -841,7 +840,7 @@ class SimulatedServer:
     def supported_version(self, server_id: int) -> int | None:
         """See Sender."""
         other = self._servers.get(server_id)
-        return other.node.options.supported_version.number if other is not None and other.up else None
+        return other.node.options.versions[-1].number if other is not None and other.up else None
 
     def require_version(self, version: ClusterVersion) -> None:
         """See Sender."""
