@@ -71,6 +71,7 @@ def test_the_shortcut_knows_every_check() -> None:
     )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("function", ["record", "write", "_add"])
 def test_a_new_check_is_noticed(function: str) -> None:
     added = f"def {function}(): check_frozen()\ndef check_frozen():\n if is_frozen: raise Refused(DENIED)"

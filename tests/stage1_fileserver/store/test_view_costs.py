@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import tracemalloc
 
+import pytest
+
 from fileserver.model.files import NO_FILE
 from tests.stage1_fileserver.store.store_commands import delete, new_store, run, write
 
 
+@pytest.mark.full
 def test_a_view_never_copies_all_that_it_has_saved() -> None:
     store = new_store()
     run(store, write(b"a", b"1"), write(b"b", b"2"), write(b"z", b"3"))

@@ -9,8 +9,6 @@ from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.server.service.batches import ChangeBatch
 from tests.support.effort import first
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.parametrize("seed", first(1, range(3)))
 def test_postponed_changes_are_made_once_and_in_order(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
