@@ -30,6 +30,11 @@ def slow(*values: object) -> object:
     return pytest.param(*values, marks=pytest.mark.slow)
 
 
+def full(*values: object) -> list[object]:
+    """Return parameters of a test, one for each value, that ``bin/test`` leaves to ``bin/test full``."""
+    return [pytest.param(*(it if isinstance(it, tuple) else (it,)), marks=pytest.mark.full) for it in values]
+
+
 def first(count: int, values: Iterable[object]) -> list[object]:
     """Return parameters of a test, of which all but the first ones are `slow`."""
     return [

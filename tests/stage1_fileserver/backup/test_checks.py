@@ -24,6 +24,7 @@ def address(monkeypatch: pytest.MonkeyPatch) -> Iterator[Address]:
         yield address
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_series", [False, True])
 def test_a_backup_with_too_many_settings_fails_and_displaces_no_other(
     address: Address, tmp_path: Path, is_series: bool

@@ -49,6 +49,7 @@ def copy(servers, top):
     return lambda *options, prefix=top: invoke("fs", "--servers", ours, "copy", prefix, "--to", theirs, *options)
 
 
+@pytest.mark.full
 def test_a_pass_lists_and_then_removes_the_differences(source, target, top, copy):
     for name in ("new", "other", "same", "renewed"):
         source.write(top + name, "1")

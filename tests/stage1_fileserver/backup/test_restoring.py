@@ -39,6 +39,7 @@ async def test_a_restore_without_permission() -> None:
             await in_thread(lambda: restore(client, backup(b"DUMP 2 0\r\nEND\r\n"), Count()))
 
 
+@pytest.mark.full
 async def test_a_very_large_file_is_read_again_if_its_server_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fileserver.backup.dumps.COLLECTED_BYTES_MAX", 0)
     content, progress = b"y" * 200_000, Count()

@@ -127,6 +127,7 @@ def test_a_journal_that_would_undo_the_restore_is_named(
     assert (done.returncode, re.findall(r"SQLite would apply (\S+):", done.stderr.decode())) == (3, named)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("mode", "status"), [("040700", 0), ("040755", 3)])
 def test_a_folder_whose_time_has_changed_is_no_conflict(only: Run, client: Client, mode: str, status: int) -> None:
     client.write("docs/", b"", attributes=(attributes := {"mode": mode, "mtime": "7"}))

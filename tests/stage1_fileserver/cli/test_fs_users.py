@@ -49,6 +49,7 @@ def test_the_first_user_is_an_admin(fs: Run) -> None:
     assert fs("users").stdout == b""
 
 
+@pytest.mark.full
 def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
     fs("write", "conf/app", "1")
     fs("write", "secret", "1")

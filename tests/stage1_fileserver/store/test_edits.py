@@ -52,6 +52,7 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 from tests.stage1_fileserver.store.test_kept_versions import from_backup, imports_of, keep
+from tests.support.effort import full
 
 MIB = 1 << 20
 PAGE = 4096
@@ -210,6 +211,7 @@ def test_a_server_with_little_or_no_history_compacts_too(history_bytes):
     assert store.history.lineages.edited_bytes == 0
 
 
+@pytest.mark.full
 def test_disk_space_and_pieces_stay_bounded_while_compaction_lags():
     size, chance = 8 * MIB, random.Random(0)
     store, _ = store_with(size, history=History(size))
@@ -313,7 +315,7 @@ def random_edit(chance: random.Random, content: bytes, scale: int) -> tuple[Prop
     return patch(offset, data), content[:offset].ljust(offset, b"\0") + data + content[offset + len(data) :]
 
 
-@pytest.mark.parametrize(("seed", "scale"), [(0, 200), (1, 200), (2, 400_000), (3, 400_000), (4, 400_000)])
+@pytest.mark.parametrize(("seed", "scale"), [(0, 200), (1, 200), (2, 400_000), *full((3, 400_000), (4, 400_000))])
 def test_all_versions_are_right_and_a_restored_store_goes_on_alike(seed, scale):
     chance, limit_bytes = random.Random(seed), 40 * scale
     store, content = store_with(scale, keep(), quota(b"", 1 << 40), history=History(limit_bytes))

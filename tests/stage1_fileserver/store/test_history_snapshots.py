@@ -137,6 +137,7 @@ def pair() -> Proposal:
     return Proposal((Write(b"a", b""), Write(b"b", b"")), is_transaction=True)
 
 
+@pytest.mark.full
 def test_transactions_are_kept_as_long_as_their_changes() -> None:
     store = new_store(History(1_100_000))
     for _ in range(3000):

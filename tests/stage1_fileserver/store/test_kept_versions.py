@@ -74,7 +74,7 @@ from tests.stage1_fileserver.store.store_commands import (
     touch,
     write,
 )
-from tests.support.effort import examples
+from tests.support.effort import examples, full
 
 ENDED, KEEPING, SUSPENDED = RuleState
 TODAY_US = 20_000 * DAY_US
@@ -207,6 +207,7 @@ def test_appends_share_their_content(store):
     assert joined(Past(store).version(b"s/a", 500).content) == b"one" + b"x" * 49_900
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("versions", [1, 20])
 def test_a_version_takes_less_than_300_bytes(versions):
     def memory(*rules: Proposal) -> int:
@@ -823,7 +824,7 @@ def test_a_writer_can_tag_a_kept_version_only_before_cluster_version_4(cluster_v
 # Against a plain record of every state
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, 1, *full(2, 3, 4, 5)])
 def test_the_past_is_exact_or_unknown(seed, monkeypatch):
     monkeypatch.setattr("fileserver.store.tables.kept.row_index.LEAF_ROWS_MAX", 6)
     monkeypatch.setattr("fileserver.store.tables.kept.row_index.LEAF_ROWS_MIN", 2)

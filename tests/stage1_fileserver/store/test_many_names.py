@@ -65,6 +65,7 @@ def mixed(number: int) -> Attributes:
     ][number % 8]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("cluster_version", [3, 4])
 @pytest.mark.parametrize("attributes_of", [mixed, lambda number: (("a", chr(0x10000 + number) * 1020),)])
 def test_attributes_survive_a_snapshot(cluster_version: int, attributes_of: Callable[[int], Attributes]) -> None:

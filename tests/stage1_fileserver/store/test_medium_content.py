@@ -49,6 +49,7 @@ from tests.stage1_fileserver.store.store_commands import (
 )
 from tests.stage1_fileserver.store.test_edits import NAME, patch, truncate
 from tests.stage1_fileserver.store.test_kept_versions import keep
+from tests.support.effort import full
 
 SIZE = 20_000
 
@@ -116,7 +117,7 @@ def any_change(rng: random.Random, version: int) -> Proposal:
     )
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *full(1, 2, 3)])
 def test_a_store_that_seals_behaves_like_one_that_does_not(seed: int) -> None:
     rng, limit_bytes = random.Random(seed), (15 * SIZE, 2 * SIZE)[seed % 2]
     plain, store = new_store(History(limit_bytes)), new_store(History(limit_bytes))

@@ -51,6 +51,7 @@ def sliced(store, *proposals):
     return [*results], pauses
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("cluster_version", [3, 4])
 @pytest.mark.parametrize(
     "batch",

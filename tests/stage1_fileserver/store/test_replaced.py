@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import chain
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -128,6 +129,7 @@ def held_bytes(store: Store) -> int:
     return sum(blob.size for blob in blobs[0] - blobs[1])
 
 
+@pytest.mark.full
 @given(
     st.lists(steps_with(0, 1, 300, 1100, PIECE_BYTES + 1), min_size=5, max_size=20),
     st.sampled_from([LIMIT_BYTES, 6000, 3 * PIECE_BYTES]),
