@@ -14,6 +14,7 @@ from fileserver.client import Client
 from fileserver.client.core.driver import run as run_call
 from fileserver.model.commands import DeleteVersion, ImportFile, Patch, SetAttributes, SetRule
 from fileserver.model.files import File, Origin, fold_origin
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.details import encode_entry, parse_entry
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
@@ -115,7 +116,7 @@ def test_a_backup_has_every_field(later):
         assert everything(client)[0][-1].file == file._replace(content=b"")
 
 
-@pytest.mark.parametrize("cluster_version", [3, 4])
+@pytest.mark.parametrize("cluster_version", range(3, SUPPORTED_VERSION))
 def test_released_cluster_versions_have_no_later_fields(cluster_version):
     store = new_store(cluster_version=cluster_version)
     run(store, write(b"a"), rename(b"a", b"b"), date_us=17)

@@ -38,15 +38,18 @@ async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
     return text in cluster.log(server_id)
 
 
-async def test_clients_notice_no_rolling_upgrade(make_cluster: MakeCluster, previous_release: Path) -> None:
+@pytest.mark.parametrize(("release", "version"), [("release_0_5", 4), ("release_0_6", 5)])
+async def test_clients_notice_no_rolling_upgrade(
+    make_cluster: MakeCluster, release: str, version: int, request: pytest.FixtureRequest
+) -> None:
     """Every server has the same past, whichever release has proposed and applied the changes."""
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
-    cluster.checkout = previous_release
+    cluster.checkout = previous_release = request.getfixturevalue(release)
     await cluster.start()
     expected = {}
     with steady_work(cluster, servers=3) as counts:
         for step, (server, checkout) in enumerate(((1, ROOT), (2, ROOT), (2, previous_release), (2, ROOT), (3, ROOT))):
-            await eventually("the old version is in use", lambda it=server: uses_version(cluster, it, PREVIOUS_VERSION))
+            await eventually("the old version is in use", lambda it=server: uses_version(cluster, it, version))
             with Client(f"127.0.0.1:{cluster.port(server)}") as client:
                 use_kept_versions(client, f"{step}/")
                 expected[f"{step}/"] = kept_versions_in(client, f"{step}/")
