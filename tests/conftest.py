@@ -1,5 +1,6 @@
 """Settings that hold for every test."""
 
+import faulthandler
 import fcntl
 import gc
 import os
@@ -77,6 +78,13 @@ def pytest_collection_finish() -> None:
         for member in [*vars(module).values()] if name.startswith("fileserver.") else ():
             if isinstance(member, type):
                 attrs.has(member)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Let a test's own time limit exceed ``faulthandler_timeout``, which ends the process and ignores markers."""
+    seconds = marker.args[0] if (marker := item.get_closest_marker("timeout")) and marker.args else None
+    if seconds is not None and not 0 < seconds < float(item.config.getini("faulthandler_timeout")):
+        faulthandler.cancel_dump_traceback_later()
 
 
 def _wait_for_the_first_worker(lock: IO[str]) -> None:

@@ -8,7 +8,6 @@ By default it makes a tour of the cheapest steps, which is the same in each run.
 * ``PRODUCT_SHORTEN_SECONDS``: how long to shorten an example that has failed
 """
 
-import faulthandler
 import os
 import secrets
 import time
@@ -26,7 +25,6 @@ SHORTEN_SECONDS = float(os.environ.get("PRODUCT_SHORTEN_SECONDS") or 60)
 
 @pytest.mark.timeout(SECONDS + SHORTEN_SECONDS + 900)
 def test_the_product_keeps_its_promises(tmp_path, capsys):
-    faulthandler.cancel_dump_traceback_later()  # Pytest's limit for a test that hangs is shorter than a search.
     chosen = os.environ.get("PRODUCT_SEED") or "1"
     seed, started_at = secrets.randbelow(10**9) if chosen == "new" else int(chosen), time.monotonic()
     with World(tmp_path) as world:
