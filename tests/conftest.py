@@ -115,6 +115,14 @@ def state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 
 
 @pytest.fixture(scope="session", autouse=True)
+def nested_temporary_files(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep a pytest that a test starts from deleting the files of earlier runs at its end, which can take minutes."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path_factory.mktemp("nested")))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
 def remembered_reserves() -> Iterator[None]:
     """Draw the random content of a disk's reserve once, as simulated servers start thousands of times."""
     content = lru_cache(maxsize=32)(lambda seed, size_bytes: Random(seed).randbytes(size_bytes))
