@@ -136,7 +136,7 @@ class Late(Member):
 
 
 async def test_a_late_status_does_not_bring_a_replaced_cluster_back():
-    """That would count as a break, and end the locks that the client holds in the successor."""
+    """A return would count as a break, and end the locks that the client holds in the successor."""
     old = Late("a", FOUND)
     async with scripted(old, Member("b", FOUND, predecessors=["a"])) as given:
         with Client(given) as client:
