@@ -161,8 +161,12 @@ def mounted(reader, script):
     with reader.start("\n".join([*before, f"exec {last}"])) as process:
         while not os.path.ismount(reader.home / "mnt") and process.poll() is None:
             time.sleep(0.02)
-        yield process.poll() is None
-        process.terminate()
+        try:
+            yield process.poll() is None
+        finally:
+            # A signal that arrives before rclone has installed its handler would leave a dead mount behind.
+            subprocess.run(["fusermount3", "-uzq", reader.home / "mnt"], check=False)
+            process.terminate()
 
 
 @needs("rclone", "fusermount3")
