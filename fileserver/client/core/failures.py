@@ -78,8 +78,8 @@ class NoConnectionError(AttemptError):
     patience_seconds = 2.0
 
 
-class SlowLookupError(NoConnectionError):
-    """The server's name hasn't been looked up yet."""
+class SlowSetupError(NoConnectionError):
+    """The lookup of the server's name, or the TLS handshake, hasn't finished in time."""
 
     importance = 1
     patience_seconds = math.inf

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, TypeAlias
 
-from fileserver.client.core.failures import CertificateRefusedError, NoConnectionError, NotAServerError
+from fileserver.client.core.failures import CertificateRefusedError, NoConnectionError, NotAServerError, SlowSetupError
 from fileserver.config import Address
 from raftnode.network.tls.certificates import RenewedContext, client_context, explain, is_refusal
 from raftnode.network.tls.files import TlsFiles
@@ -45,7 +45,7 @@ class Encryption:
                 raise refusal from error
             if isinstance(error, ssl.SSLError):
                 raise NotAServerError(f"{server}: {explain(error)}") from error
-            raise NoConnectionError(explain(error)) from error
+            raise (SlowSetupError if isinstance(error, TimeoutError) else NoConnectionError)(explain(error)) from error
 
     def refusal(self, error: OSError, server: Address) -> CertificateRefusedError | None:
         """Return the server's objection to our certificate, if that is the error.

@@ -11,7 +11,7 @@ import socket
 import threading
 import time
 
-from fileserver.client.core.failures import NoConnectionError, SlowLookupError
+from fileserver.client.core.failures import NoConnectionError, SlowSetupError
 
 FRESH_SECONDS = 30.0
 """How long to use a result without asking again."""
@@ -32,7 +32,7 @@ class Lookups:
         """Return the IP addresses of a host. If new ones aren't there in time, old ones will do.
 
         Raises:
-            SlowLookupError: there is no result yet.
+            SlowSetupError: there is no result yet.
             NoConnectionError: the host has no address.
         """
         if is_ip_address(host):
@@ -46,7 +46,7 @@ class Lookups:
             return lookup.addresses
         if lookup.error:
             raise NoConnectionError(lookup.error)
-        raise SlowLookupError(f"the lookup of {host} takes too long")
+        raise SlowSetupError(f"the lookup of {host} takes too long")
 
 
 class _Lookup:
