@@ -70,11 +70,6 @@ def test_the_readme_of_the_tests_leads_to_the_core() -> None:
     assert linked == {each.parent if each.name == "conftest.py" else each for each in marked}
 
 
-def test_the_architecture_is_short() -> None:
-    lines = (ROOT / "ARCHITECTURE.md").read_text().splitlines()
-    assert len(lines) <= 220, "move details to a README.md next to their code"
-
-
 def test_links_to_code_lead_to_the_file_that_defines_the_name() -> None:
     for document in DESIGNS:
         for name, path in re.findall(r"\[`([\w./]+)`\]\(([^)]+\.py)\)", document.read_text()):

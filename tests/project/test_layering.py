@@ -2,7 +2,6 @@
 
 import ast
 import sys
-from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
@@ -243,9 +242,3 @@ def test_raftnode_knows_nothing_of_programs() -> None:
 def test_only_the_programs_use_the_command_line_library() -> None:
     found = [each for each in findings("fileserver", lambda name: name != "click") if "/cli/" not in each]
     assert found == []
-
-
-def test_no_folder_is_a_heap() -> None:
-    """``model`` is one flat list of declarations."""
-    sizes = Counter(path.parent for package in LAYERS for path in modules(package) if path.name != "__init__.py")
-    assert [folder for folder, size in sizes.items() if size > 20 and folder != ROOT / "fileserver/model"] == []

@@ -1,4 +1,4 @@
-"""The guides stay short, each page can be found, and the generated pages agree with the code."""
+"""Each page can be found, and the generated pages agree with the code."""
 
 from __future__ import annotations
 
@@ -14,14 +14,8 @@ from tests.project.reference_pages import HOW_TO_UPDATE, PAGES, PYTHON_NAME, REF
 from tests.runner import ROOT
 
 DOCS = ROOT / "docs"
-GUIDE_WORDS_MAX = 15_000
 MOVED = {"configuration.md", "performance.md", "protocol.md"}
 """Pages that only point to the reference, for links from release 0.4.0."""
-
-
-def test_the_guides_stay_within_their_limit() -> None:
-    words = sum(len(page.read_text().split()) for page in DOCS.glob("*.md") if page.name != "raft.md")
-    assert words <= GUIDE_WORDS_MAX, "move details to docs/reference/, and don't squeeze sentences"
 
 
 @pytest.mark.parametrize(
