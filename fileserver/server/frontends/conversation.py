@@ -222,7 +222,8 @@ class Conversation(Generic[RequestT]):
     def _refusal(self, proposal: Proposal | None, *, is_counted: bool = True) -> Error | None:
         """Return why a proposal, or with None a query, isn't executed, if so. Otherwise count it against the limit.
 
-        This is only necessary if the input's ``follows_timeout`` or the service's ``is_restricted`` is set.
+        This is only necessary if the input's ``follows_timeout`` or the service's ``is_restricted`` is set, or for
+        one of the service's ``recent_commands``.
         """
         if self.input.follows_timeout:
             return _EARLIER_TIMEOUT

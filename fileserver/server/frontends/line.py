@@ -199,7 +199,9 @@ class LineConversation(Conversation[Request]):
     def _begin_changes(self, first: Proposal, budget: int) -> None:
         service, requests = self._service, self.input.requests
         is_restricted = service.is_restricted or self.input.follows_timeout
-        if is_restricted and (error := self._refusal(first)):
+        recent_commands = service.recent_commands
+        may_be_refused = is_restricted or not recent_commands.isdisjoint(map(type, first.commands))
+        if may_be_refused and (error := self._refusal(first)):
             self._reply_at_once(self._refuse(first, error))
             return
         group = [first]
@@ -209,7 +211,8 @@ class LineConversation(Conversation[Request]):
                 if type(each) is not Proposal or type(each.commands[0]) is Check:
                     break
                 budget -= service.cost_of(each)
-                if budget < 0 or (is_restricted and self._refusal(each)):
+                may_be_refused = is_restricted or type(each.commands[0]) in recent_commands
+                if budget < 0 or (may_be_refused and self._refusal(each)):
                     break
                 group.append(each)
             del requests[: len(group) - 1]
@@ -322,7 +325,8 @@ class LineConversation(Conversation[Request]):
         while start < len(requests) and (found := self._transaction_at(start)) is not None:
             proposal, queued = found
             budget -= service.cost_of(proposal)
-            if (group and budget < 0) or (is_restricted and self._refusal(proposal)):
+            may_be_refused = is_restricted or not service.recent_commands.isdisjoint(map(type, proposal.commands))
+            if (group and budget < 0) or (may_be_refused and self._refusal(proposal)):
                 break
             group.append(proposal)
             owed.append(OK + QUEUED * queued)

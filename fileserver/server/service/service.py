@@ -46,7 +46,7 @@ from fileserver.model.errors import OVERLOADED, Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.users import OPERATOR
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.server.service.access import AccessControl, is_operator
 from fileserver.server.service.accounting.activity import Activity
 from fileserver.server.service.accounting.slow_turns import SUSPECT_US, SlowTurns
@@ -132,6 +132,10 @@ class Service:
         """How many requests were refused or timed out since the server started, for monitoring."""
         self.is_restricted = False
         """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
+        self.recent_commands: Final = frozenset(
+            kind for kind, declaration in DECLARATIONS.items() if declaration.since > PREVIOUS_VERSION
+        )
+        """The commands that always have to pass `refusal`, because the cluster version may be too low for them."""
         self.relay: Callable[..., None] | None = None
         """Takes a caller, its request to relay, and a function for the reply. None without other servers."""
         self._backend: Final = backend
@@ -159,8 +163,7 @@ class Service:
         self.scheduler.begin_pass()
         self.logs_until_us = self.scheduler.pass_us - self.log.least_us
         self._refusal = self._backend.refusal()
-        is_upgraded = self.store.cluster_version >= SUPPORTED_VERSION
-        self.is_restricted = self._refusal is not None or self.access.has_limits or not is_upgraded
+        self.is_restricted = self._refusal is not None or self.access.has_limits
 
     def end_pass(self) -> None:
         """Hand the requests to the backend."""

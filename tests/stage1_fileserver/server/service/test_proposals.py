@@ -24,6 +24,9 @@ def test_a_command_that_needs_a_higher_cluster_version_is_refused_until_the_upgr
     refused = encode_error(Invalid(Reason.UPGRADING, (SUPPORTED_VERSION, SUPPORTED_VERSION - 1)))
     assert client.asks(b"write x 0\r\n\r\ntouch x 9\r\nwrite y 0\r\n\r\n") == b"OK 1\r\n" + refused + b"OK 2\r\n"
     assert client.asks(b"begin\r\ndelete y\r\ntouch x 9\r\ncommit\r\n").endswith(refused)
+    client.asks(b"begin\r\ndelete y\r\ntouch x 9\r\n")
+    assert client.asks(b"commit\r\n") == refused
+    assert client.asks(b"touch x 9\r\n") == refused
     assert client.backend.store.version == 2
     client.backend.store.upgrade(SUPPORTED_VERSION)
     assert client.asks(b"touch x 9\r\n") == b"OK 1\r\n"
