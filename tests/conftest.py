@@ -20,6 +20,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from fileserver.config import local_cluster
+from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.local_cluster.certificates import make_certificates
 from raftnode.storage import reserve
 from tests.support import forks
@@ -47,13 +48,14 @@ if hasattr(providers, "_get_local_constants"):
 
 
 def pytest_configure() -> None:
-    """Undo what the tests may have inherited from a shell."""
+    """Undo what the tests may have inherited from a shell, and enable the open cluster version."""
     # The tests start hundreds of processes with the same modules.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
     # A command in the background ignores SIGINT, and so would the programs that it starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    opt_in_by_default()
     forks.install()
 
 
@@ -93,6 +95,12 @@ def _wait_for_the_first_worker(lock: IO[str]) -> None:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         fcntl.flock(lock, fcntl.LOCK_SH)
+
+
+@pytest.fixture
+def released_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start servers as users do, without the open cluster version. Request this before any server."""
+    monkeypatch.delenv("QUINTET_UNRELEASED")
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from fileserver.model.errors import Error
 from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name
 from fileserver.model.users import Author
 from fileserver.model.values import value
-from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION, VERSION_5
+from fileserver.model.versions import PREVIOUS_VERSION, VERSION_5
 
 T = TypeVar("T")
 
@@ -950,11 +950,18 @@ class Proposal:
             size += len(content) if type(content) is bytes else size_of(content)
         return size
 
+    @property
+    def needed_version(self) -> int:
+        """The lowest cluster version that supports all the commands."""
+        return max((DECLARATIONS[type(each)].since for each in self.commands), default=1)
+
     def is_too_new_for(self, cluster_version: int) -> bool:
         """Return whether a cluster may still have servers of an earlier release, which can't execute this."""
-        return cluster_version < SUPPORTED_VERSION and any(
-            DECLARATIONS[type(each)].since > max(cluster_version, PREVIOUS_VERSION) for each in self.commands
-        )
+        for each in self.commands:
+            since = DECLARATIONS[type(each)].since
+            if since > cluster_version and since > PREVIOUS_VERSION:
+                return True
+        return False
 
 
 @value

@@ -133,6 +133,10 @@ class Reason(Enum):
     # The request isn't possible here
     NEEDS_UPGRADE = "this needs cluster version {}, and the cluster uses {}: start {} with release {} or later"
     UPGRADING = "this needs cluster version {}, and the cluster uses {}: try again"
+    UNRELEASED = (
+        "this needs cluster version {}, which isn't released yet, and the cluster uses {}: to try it with data that "
+        "you can afford to lose, start {} from this build with QUINTET_UNRELEASED=1"
+    )
     NO_HISTORY = "this cluster keeps no history (history_bytes is 0), so it can't be watched"
     MAY_NOT_STOP = (
         'this server can\'t be stopped by clients: set "allow_stop": true in its configuration, or send it SIGTERM'

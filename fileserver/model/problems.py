@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from fileserver.model.errors import Reason
 from fileserver.model.skew import describe_skew
 from fileserver.model.status import ServerStatus
+from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 CRITICAL: Final = "critical"
 """The server doesn't serve, hasn't caught up, or doesn't accept all changes."""
@@ -218,7 +219,14 @@ def _upgrade(status: ServerStatus, _server: str) -> _Found:
         return
     if old := [server_id for server_id, version in supported.items() if version and version < newest]:
         message = f"the upgrade is unfinished: an older release runs on {named(old)}"
-        yield "upgrade_unfinished", message, "Install the new release there, and restart one server at a time."
+        advice = "Install the new release there, and restart one server at a time."
+        if RELEASED_VERSION < newest <= SUPPORTED_VERSION:
+            ahead = [server_id for server_id, version in supported.items() if version == newest]
+            advice = (
+                f"Cluster version {newest} is unreleased in this build, and enabled only on {named(ahead)}. "
+                f"Unset {UNRELEASED_VARIABLE} there, or run the same build with the same setting everywhere."
+            )
+        yield "upgrade_unfinished", message, advice
     # A restarted server has the cluster version of its snapshot until a leader tells it what is committed.
     elif status.leader is not None and (silent := [number for number, version in supported.items() if not version]):
         message = f"the upgrade is unfinished: it waits for {named(silent)}"

@@ -26,14 +26,18 @@ from __future__ import annotations
 
 from typing import Final
 
-FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0"}
+FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0", 7: "0.8.0"}
 """The first release that supports each version."""
+RELEASED_VERSION: Final = 6
+"""The highest version that is frozen. By default, a cluster rises no further."""
+UNRELEASED_VARIABLE: Final = "QUINTET_UNRELEASED"
+"""The environment variable that lets a server go beyond `RELEASED_VERSION`."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 PREVIOUS_VERSION: Final = 4
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
 VERSION_5: Final = 5
-VERSION_6: Final = 6
+VERSION_7: Final = 7
 """The open version: no release has it yet, so it is the only one whose behaviour may change."""
 
 # For replaying the logs of older releases with the results that they had.

@@ -17,6 +17,7 @@ from fileserver.build import build_id
 from fileserver.host.ports.binding import listen
 from fileserver.host.process.programs import as_typed
 from fileserver.host.process.shutdown import ANSWER_SECONDS, stop_in_order
+from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
@@ -24,7 +25,6 @@ from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
 from fileserver.model.problems import with_problems
 from fileserver.model.status import MemberStatus, Overhead, ServerStatus
-from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.frontends.client_loop import ClientLoop
@@ -62,7 +62,7 @@ class AloneBackend:
     ) -> None:
         """Use a store, by default a new one. Its clock continues from where it is."""
         self.store: Final = store or Store()
-        self.store.upgrade(SUPPORTED_VERSION)
+        self.store.upgrade(enabled_version())
         self.session: Final = 1
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
@@ -96,7 +96,7 @@ class AloneBackend:
 
     def _apply_slice(self, clock_us: int) -> None:
         store, batch = self.store, self._batches.popleft()
-        payload = b"" if store.is_halfway else batch.encode(SUPPORTED_VERSION, self._date.read_us())
+        payload = b"" if store.is_halfway else batch.encode(store.cluster_version, self._date.read_us())
         results = store.apply_slice(clock_us, self.session, BytesIO(payload))
         if results is None:
             self._batches.appendleft(batch)
@@ -177,9 +177,12 @@ class AloneBackend:
         """Return why changes are refused while memory is short."""
         return self.memory.refusal
 
-    def upgrade_needed(self, _proposal: Proposal) -> Error | None:
-        """Refuse nothing, since this server uses the highest version."""
-        return None
+    def upgrade_needed(self, proposal: Proposal) -> Error | None:
+        """Return an error if a proposal needs the open cluster version, and this server hasn't opted in."""
+        version = self.store.cluster_version
+        if not proposal.is_too_new_for(version):
+            return None
+        return Invalid(Reason.UNRELEASED, (proposal.needed_version, version, "this server"))
 
     def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error:
         """Refuse requests that need other servers."""
@@ -196,7 +199,7 @@ class AloneBackend:
             cluster="alone",
             release=__version__,
             build=build_id(),
-            supported_version=SUPPORTED_VERSION,
+            supported_version=store.cluster_version,
             cluster_version=store.cluster_version,
             role="leader",
             leader=1,

@@ -17,8 +17,9 @@ import trio
 from fileserver.config import Address, ClusterConfig
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.free_memory import usable_bytes
+from fileserver.host.process.unreleased import enabled_version
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.machine import PREVIOUS, SERVED, SUPPORTED
+from fileserver.server.backend.machine import PREVIOUS, served_versions
 from fileserver.server.backend.members import announcement_of
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
@@ -190,7 +191,7 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
     return NodeOptions(
         server_id=server_id,
         configuration=members,
-        versions=SERVED,
+        versions=served_versions(enabled_version()),
         started_at_ms=time.time_ns() // 1_000_000,
         raft=Options(
             election_timeout_us_min=config.election_timeout_min_us,
@@ -229,7 +230,7 @@ def _transport(
             members_index=members.index,
             members_hash=hash_members(members.configuration.electors),
             addresses=announcement_of(config, server_id),
-            supported_version=SUPPORTED.number,
+            supported_version=enabled_version(),
             oldest_version=PREVIOUS,
         ),
         listen=_link_address(listen_on),

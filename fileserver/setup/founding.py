@@ -19,7 +19,7 @@ from fileserver.config.cluster import DEFAULT_CLUSTER_NAME
 from fileserver.model.commands import Proposal, RemoveUser, ReserveServerId, SetUser
 from fileserver.model.join_tokens import VALID_SECONDS, JoinToken, Terms, pin_of
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author
-from fileserver.server.backend.machine import SUPPORTED, StoreMachine
+from fileserver.server.backend.machine import RELEASED, StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.certificates.authority import LASTING, Authority
 from fileserver.server.directory import new_cluster
@@ -77,12 +77,13 @@ def found(
 
 def _write_first_state(config: ClusterConfig, admin_token: str) -> None:
     (server,), directory, store = config.servers, data_directory(config), Store()
-    replica = Replica(StoreMachine(store), SUPPORTED.number)
-    replica.upgrade(SUPPORTED)
+    replica = Replica(StoreMachine(store), RELEASED.number)
+    # The server may run in a different environment, such as systemd's. If that opts in, it raises the version itself.
+    replica.upgrade(RELEASED)
     settings = b"%b \n%b" % (ADMIN, token_setting(admin_token))
     commands = SetUser(ADMIN_NAME.encode(), settings, exists=False), RemoveUser(ANYONE), ReserveServerId(1)
     proposals = [Proposal((each,), author=Author(OPERATOR, BY_SERVER)) for each in commands]
-    results = store.apply(0, 0, BytesIO(encode_batch(proposals, SUPPORTED.number)))
+    results = store.apply(0, 0, BytesIO(encode_batch(proposals, RELEASED.number)))
     assert all(isinstance(each, int) for each in results), results
     # The batch has no date: dates never go back, and this machine's clock may yet be corrected.
     store.users.date_secrets(ADMIN_NAME.encode(), [time.time_ns() // 1000])

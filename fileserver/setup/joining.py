@@ -21,11 +21,11 @@ from fileserver.client import BadRequestError, Client, ClientError
 from fileserver.client.access.authority import fetch_chain
 from fileserver.client.session import expect, run
 from fileserver.config import Address, ClusterConfig, ServerConfig, parse_config
+from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.admin import Join
 from fileserver.model.answers import Status
 from fileserver.model.join_tokens import JoinToken, pin_of
 from fileserver.model.status import MemberStatus, ServerStatus
-from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.backend.members import parse_document
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
@@ -112,7 +112,7 @@ def _ask(server: ServerConfig, listening: ServerConfig, token: JoinToken, replac
                 "nonce": nonce.hex(),
                 "replaces": replaces,
                 "clock": int(time.time()),
-                "supported_version": SUPPORTED_VERSION,
+                "supported_version": enabled_version(),
             }
             with answering(listening.peer, nonce):
                 request = Join(token.ticket.hex().encode(), json.dumps(document).encode())

@@ -23,7 +23,14 @@ from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 pytestmark = pytest.mark.full
 
 _FIGURE = "figure"
-RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439", "0.4.0": "aa5ff649", "0.5.0": "2135a4dd", "0.6.0": "1cf38227"}
+RELEASES = {
+    "0.2.0": "1932826",
+    "0.3.0": "4e90a439",
+    "0.4.0": "aa5ff649",
+    "0.5.0": "2135a4dd",
+    "0.6.0": "1cf38227",
+    "0.7.0": "e2a12859",
+}
 """The commit of each."""
 
 
@@ -123,6 +130,12 @@ def release_0_5(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_6(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.6.0, which has cluster version 5."""
     return _checkout_of(RELEASES["0.6.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_7(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.7.0, which has cluster version 6."""
+    return _checkout_of(RELEASES["0.7.0"], tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

@@ -28,7 +28,7 @@ from fileserver.model.errors import Reason
 
 PATIENCE_SECONDS = 0.8
 """How long a server may take to show that it works, and how long it may be silent after that."""
-_LOCAL_REASONS = (Reason.NEEDS_UPGRADE, Reason.CONTENT_TOO_LARGE, Reason.TRANSACTION_TOO_LARGE)
+_LOCAL_REASONS = (Reason.NEEDS_UPGRADE, Reason.UNRELEASED, Reason.CONTENT_TOO_LARGE, Reason.TRANSACTION_TOO_LARGE)
 _PATIENCE_GROWTH = 4.0
 _PAUSE_SECONDS_MIN = 0.05
 _PAUSE_SECONDS_MAX = 1.0

@@ -244,7 +244,9 @@ class RunOptions:
     founders: bool = True
     """Whether servers know that their cluster is new, as with bin/start_cluster."""
     old_servers: float = 0.0
-    """The fraction of servers that support only the previous cluster version, until a restart upgrades them."""
+    """The fraction of servers that support only an earlier cluster version, until a restart upgrades them."""
+    released_only: bool = False
+    """Whether the servers stay out of the open cluster version, as they do for users."""
     old_majority: bool = False
     """Whether the majority comes back with its files after the fault ``recovery``."""
     blobs: BlobOptions = BlobOptions(memory_bytes=1 << 30)  # noqa: RUF009 - it is frozen

@@ -9,16 +9,36 @@ from collections.abc import Sequence
 from typing import Final
 
 from fileserver.model.commands import Result
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import (
+    FIRST_RELEASES,
+    PREVIOUS_VERSION,
+    RELEASED_VERSION,
+    SUPPORTED_VERSION,
+    UNRELEASED_VARIABLE,
+)
 from fileserver.store.formats.batches import BadBatch, Payload
 from fileserver.store.formats.results import pack_results, unpack_results, without_large_content
 from fileserver.store.store import Store
 from raftnode.sessions.entries import BadEntry
 from raftnode.versions import ClusterVersion
 
-SERVED: Final = tuple(ClusterVersion(it, FIRST_RELEASES[it]) for it in range(PREVIOUS_VERSION, SUPPORTED_VERSION + 1))
-PREVIOUS: Final = SERVED[0]
-SUPPORTED: Final = SERVED[-1]
+
+def _with_release(number: int) -> ClusterVersion:
+    """Pair a version with its release, which servers that lack the version quote when they refuse to run."""
+    release = FIRST_RELEASES[number]
+    if number > RELEASED_VERSION:
+        release += f" (unreleased; needs {UNRELEASED_VARIABLE}=1)"
+    return ClusterVersion(number, release)
+
+
+PREVIOUS: Final = _with_release(PREVIOUS_VERSION)
+RELEASED: Final = _with_release(RELEASED_VERSION)
+SUPPORTED: Final = _with_release(SUPPORTED_VERSION)
+
+
+def served_versions(highest: int) -> tuple[ClusterVersion, ...]:
+    """Return the cluster versions in which a server serves, oldest first."""
+    return tuple(_with_release(number) for number in range(PREVIOUS_VERSION, highest + 1))
 
 
 class StoreMachine:

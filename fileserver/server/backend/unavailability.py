@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from fileserver.model.commands import DECLARATIONS, Proposal
+from fileserver.model.commands import Proposal
 from fileserver.model.errors import Invalid, NotApplied, Reason, Redirect
-from fileserver.model.versions import FIRST_RELEASES
+from fileserver.model.versions import FIRST_RELEASES, RELEASED_VERSION
 from fileserver.server.backend.members import members_of
 from raftnode.node.node import Node
 from statemachine.raft import Raft
@@ -67,7 +67,7 @@ def upgrade_needed(node: Node, proposal: Proposal) -> Invalid | NotApplied | Non
     if not proposal.is_too_new_for(node.replica.version.number):
         return None
     raft = node.raft
-    needed = max(DECLARATIONS[type(each)].since for each in proposal.commands)
+    needed = proposal.needed_version
     old = [each for each in raft.configuration.members if (node.supported_version(each) or 0) < needed]
     is_old_one_connected = any(map(node.supported_version, old))
     is_current = raft.leader_id is not None and node.replica.applied_index >= raft.known_commit_index
@@ -76,6 +76,8 @@ def upgrade_needed(node: Node, proposal: Proposal) -> Invalid | NotApplied | Non
     versions = needed, node.replica.version.number
     if not old:
         return Invalid(Reason.UPGRADING, versions)
+    if needed > RELEASED_VERSION:
+        return Invalid(Reason.UNRELEASED, (*versions, _listed(old)))
     return Invalid(Reason.NEEDS_UPGRADE, (*versions, _listed(old), FIRST_RELEASES[needed]))
 
 

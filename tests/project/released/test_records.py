@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fileserver import __version__
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION, SUPPORTED_VERSION
 from tests.project.released.record import facts
 from tests.support.clusters import ROOT
 
@@ -39,21 +39,28 @@ def finished_in(changelog):
     return re.findall(r"^## ([\d.]+)$", changelog, re.MULTILINE)
 
 
-def test_the_newest_cluster_version_is_open():
-    """Only the commit that is a release may have a released one, so the commit before it must not have finished it."""
+def test_users_get_exactly_the_recorded_cluster_versions():
+    assert f"cluster version {RELEASED_VERSION}" in RELEASED, "record the release; see Releases in CONTRIBUTING.md"
+    assert f"cluster version {RELEASED_VERSION + 1}" not in RELEASED, "raise RELEASED_VERSION"
+
+
+def test_a_build_with_an_open_cluster_version_is_a_development_build():
+    """Only the commit that is a release may lack an open version, so the commit before it must not have finished it."""
     advice = "open the next cluster version; see Releases in CONTRIBUTING.md"
-    assert f"cluster version {SUPPORTED_VERSION}" not in RELEASED, advice
-    assert FIRST_RELEASES[SUPPORTED_VERSION] == __version__, advice
-    if __version__ in finished_in((ROOT / "CHANGELOG.md").read_text()):
+    release = FIRST_RELEASES[SUPPORTED_VERSION]
+    if release in finished_in((ROOT / "CHANGELOG.md").read_text()):
         command = ["git", "-C", ROOT, "show", "HEAD~:CHANGELOG.md"]
         earlier = subprocess.run(command, capture_output=True, text=True, check=False).stdout
-        assert __version__ not in finished_in(earlier), advice
+        assert release not in finished_in(earlier), advice
+        assert __version__ == release
+    else:
+        assert SUPPORTED_VERSION == RELEASED_VERSION + 1, advice
+        assert __version__ == f"{release}.dev0"
 
 
-def test_a_release_shares_a_cluster_only_with_the_previous_one():
-    is_release = __version__ in finished_in((ROOT / "CHANGELOG.md").read_text())
-    allowed = {1} if is_release else {1, 2}
-    assert SUPPORTED_VERSION - PREVIOUS_VERSION in allowed, "raise PREVIOUS_VERSION; see Releases in CONTRIBUTING.md"
+def test_a_build_shares_a_cluster_with_the_release_before_the_latest():
+    """Users who update their checkout to get a release get the later commits too."""
+    assert RELEASED_VERSION - PREVIOUS_VERSION in {1, 2}, "see Releases in CONTRIBUTING.md"
 
 
 def test_the_recipes_use_the_open_cluster_version():
@@ -63,7 +70,7 @@ def test_the_recipes_use_the_open_cluster_version():
 
 def test_every_release_has_a_record():
     finished = finished_in((ROOT / "CHANGELOG.md").read_text())
-    assert {*finished, *FIRST_RELEASES.values()} - {__version__} <= RECORDS.keys()
+    assert {*finished, FIRST_RELEASES[RELEASED_VERSION]} <= RECORDS.keys()
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="git isn't installed")

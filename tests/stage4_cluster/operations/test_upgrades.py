@@ -84,7 +84,7 @@ async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, p
     use_features(cluster, 3)
     await cluster.same_everywhere()
     async with connected(cluster.port(1)) as client:
-        refusal = f"ERR_CMD_ERR .* uses {PREVIOUS_VERSION}: start server 3 with release {THIS_RELEASE}"
+        refusal = f"ERR_CMD_ERR .* uses {PREVIOUS_VERSION}: .*start server 3 "
         assert re.match(refusal.encode(), await client.ask(NEW_REQUEST))
 
 
@@ -180,7 +180,7 @@ async def test_an_old_release_stays_out_once_the_version_has_risen(
 
     shutil.rmtree(cluster.place(3))
     cluster.launch(3)
-    await eventually("it says why", lambda: has_logged(cluster, 3, f"upgrade it to release {THIS_RELEASE} or later"))
+    await eventually("it says why", lambda: has_logged(cluster, 3, f"upgrade it to release {THIS_RELEASE} "))
     status = await eventually("a status", lambda: cluster.status(3))
     assert (status["leader"], status["last_index"]) == (None, 0)
 
@@ -196,6 +196,7 @@ def release_with(code: str) -> tuple[str, ...]:
 NEXT_RELEASE = release_with(
     "from fileserver.model import versions\n"
     "versions.SUPPORTED_VERSION += 1\n"
+    "versions.RELEASED_VERSION = versions.SUPPORTED_VERSION\n"
     "versions.FIRST_RELEASES[versions.SUPPORTED_VERSION] = '9.9.0'"
 )
 WITH_A_NEW_COMMAND = release_with(

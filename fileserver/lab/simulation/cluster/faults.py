@@ -20,7 +20,6 @@ from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
 from fileserver.model.blobs import BlobId
-from fileserver.server.backend.machine import SUPPORTED
 from fileserver.server.backend.members import configuration_of
 from raftnode.storage.simulated_disk import Call
 
@@ -107,9 +106,9 @@ class FaultInjector:
             server.disk.flush_us_min, server.disk.flush_us_max = 100, 1_000
             server.resume()
             self._reconfigure(server, self._environment.options)
-            if server.release != SUPPORTED:
+            if server.release != server.final_release:
                 server.crash("upgraded", power_cut=False)
-                server.release = SUPPORTED
+                server.release = server.final_release
             self._start(server)
         self._restore_lost_blobs()
         if {FaultKind.MEMBERS, FaultKind.RECOVERY} & {*self._environment.options.faults}:

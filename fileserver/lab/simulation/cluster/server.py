@@ -32,7 +32,7 @@ from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.machine import PREVIOUS, SERVED, SUPPORTED, StoreMachine
+from fileserver.server.backend.machine import PREVIOUS, RELEASED, SUPPORTED, StoreMachine, served_versions
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.blobs.blob_store import BlobStore
@@ -323,8 +323,7 @@ class SimulatedServer:
         """Whether its disk was exchanged since it ended."""
         self.options: RunOptions = environment.options
         """Its own settings, which it reads when it starts."""
-        is_old = Random(f"release {environment.seed} {server_id}").random() < environment.options.old_servers
-        self.release = PREVIOUS if is_old else SUPPORTED
+        self.release = self._draw_first_release()
         """The highest cluster version that it supports when it next starts."""
         self._required_version = FIRST_VERSION
         self.checkpoint_to_damage: bytes | None = None
@@ -566,8 +565,8 @@ class SimulatedServer:
         self._messages.clear()
         self.damaged_views.clear()
         self._required_version = FIRST_VERSION
-        if self.release != SUPPORTED and self.boots > 1 and self.rng.random() < 0.7:
-            self.release = SUPPORTED
+        if self.release != self.final_release and self.boots > 1 and self.rng.random() < 0.7:
+            self.release = self.final_release
         try:
             self._recover()
         except SimulatedCrash:
@@ -675,7 +674,7 @@ class SimulatedServer:
                         snapshot_log_bytes=self.options.snapshot_log_bytes,
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
-                        versions=tuple(each for each in SERVED if each <= self.release),
+                        versions=served_versions(self.release.number),
                     ),
                     self.storage,
                     recovered,
@@ -790,10 +789,21 @@ class SimulatedServer:
             return self.cluster.log_until(recovered.snapshot.index, recovered.snapshot.term)
         return self.cluster.earlier_log
 
+    @property
+    def final_release(self) -> ClusterVersion:
+        """The highest cluster version that the server supports once it is upgraded."""
+        return RELEASED if self.environment.options.released_only else SUPPORTED
+
+    def _draw_first_release(self) -> ClusterVersion:
+        seed = self.environment.seed
+        if Random(f"release {seed} {self.server_id}").random() < self.environment.options.old_servers:
+            return Random(f"old release {seed}").choice((PREVIOUS, RELEASED))
+        return self.final_release
+
     def make_new_cluster(self) -> NewCluster:
         """Make a new cluster of its files, as bin/fileserver recover does."""
         assert not self.up, "it runs"
-        self.release = SUPPORTED
+        self.release = self.final_release
         return make_new_cluster(self.disk, self.directory, self.environment.config.server(self.server_id))
 
     def enter(self, cluster: Cluster, cluster_id: int) -> None:

@@ -48,6 +48,8 @@ MOUNTS: Final = 0.25
 """In this share of the runs without thousands of files and without old servers, machines mount a folder."""
 STANDBYS: Final = 0.15
 """In this share of the runs without thousands of files, a standby follows the cluster."""
+RELEASED_ONLY: Final = 0.25
+"""In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
 """In this share of the runs, all features use the same names. Half of those with a lock or mounts also have rules."""
 
@@ -206,6 +208,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("state-checked-every", _Part.OPTIONS, "state_checked_every", _SIZE),
         Setting("founders", _Part.OPTIONS, "founders", _YesOrNo()),
         Setting("old-servers", _Part.OPTIONS, "old_servers", _Share()),
+        Setting("released-only", _Part.OPTIONS, "released_only", _YesOrNo()),
         Setting("old-majority", _Part.OPTIONS, "old_majority", _YesOrNo()),
         Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
@@ -302,6 +305,7 @@ def draw(seed: int) -> Scenario:
     load = _with_shared_names(load, Random(f"shared names {seed}"))
     load = attrs.evolve(load, corner_cases=Random(f"corner cases {seed}").random() < 0.5 and not load.initial_files)
     options = attrs.evolve(options, old_majority=Random(f"old majority {seed}").random() < 0.5)
+    options = attrs.evolve(options, released_only=Random(f"released only {seed}").random() < RELEASED_ONLY)
     load = attrs.evolve(load, tunnel=Random(f"tunnel {seed}").random() < 0.5)
     if Random(f"standbys {seed}").random() < STANDBYS and not load.initial_files:
         load = attrs.evolve(load, standbys=1)

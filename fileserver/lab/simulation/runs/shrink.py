@@ -46,6 +46,7 @@ CALM: Mapping[str, Value] = {
     "corner-cases": False,
     "old-majority": False,
     "tunnel": False,
+    "released-only": False,
     "old-servers": 0.0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
