@@ -15,6 +15,7 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
+from fileserver.server.directory.last_state import ReplayDiverged
 from raftnode.storage.errors import Corrupt, DirectoryInUse, StorageError, WrongDirectory
 
 WHAT_TO_DO: Final = (
@@ -47,7 +48,8 @@ def check(argument: Path | None, option: Path | None) -> None:
             fail(f"{error}: stop it first, or compare running servers with {as_typed('bin/fs verify')}")
         except (StorageError, OSError) as error:
             is_damaged = True
-            is_unusable |= not isinstance(error, WrongDirectory)  # Data of a later release must not be moved away.
+            # Data that only needs another build must not be moved away.
+            is_unusable |= not isinstance(error, WrongDirectory | ReplayDiverged)
             why = explain(error) if isinstance(error, OSError) else str(error)
             print(f"{directory}: {'DAMAGED' if isinstance(error, Corrupt) else 'UNUSABLE'}\n  {why}")
             continue

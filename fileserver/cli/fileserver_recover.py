@@ -24,6 +24,7 @@ from fileserver.model.status import ServerStatus
 from fileserver.server.directory import members_file, new_cluster
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
+from fileserver.server.directory.last_state import ReplayDiverged
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.quarantine import Replaced, require_not_replaced
 from fileserver.setup.directory import AUTHORITY_KEY_NAME
@@ -80,6 +81,8 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
         fail(f"{error}: stop it first")
     except (ConfigError, Replaced, WrongDirectory) as error:
         fail(str(error))
+    except ReplayDiverged as error:
+        fail(str(error), Exit.FAILED)
     except DiskFull as error:
         fail(f"{error}; make room on the disk, and run this again", Exit.FAILED)
     except StorageError as error:

@@ -18,7 +18,7 @@ from fileserver.build import build_id
 from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
 from fileserver.host.ports.binding import listen
 from fileserver.host.process.shutdown import stop_in_order
-from fileserver.server.directory import identity, stop_reason
+from fileserver.server.directory import identity, last_state, stop_reason
 from fileserver.server.directory.operator_token import write_operator_token
 from fileserver.server.directory.quarantine import Replaced
 from fileserver.server.directory.stop_reason import StopReason
@@ -90,6 +90,7 @@ async def serve(
                 raise Replaced(directory)
             nursery.cancel_scope.cancel()
             identity.record_cluster_id(directory, member.node.replica)
+            last_state.record(directory, store, member.node.replica)
 
 
 def _stop_for_client(directory: Path, stopped_by_client: trio.Event, stop_requested: trio.Event) -> None:

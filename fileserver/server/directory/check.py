@@ -8,6 +8,7 @@ import attrs
 
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.directory import last_state
 from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
@@ -79,7 +80,8 @@ def check(directory: Path) -> DirectoryContents | None:
         snapshot, is_stale = choose_snapshot(log, snapshots)
         stretches = () if is_stale else log.stretches_from(1 if snapshot is None else snapshot.index + 1)
         in_log: set[BlobId] = set()
-        files, replica = replay(store, snapshot, stretches, lambda blob: in_log.add(blob.id))
+        expected = last_state.read(directory)
+        files, replica = replay(store, snapshot, stretches, lambda blob: in_log.add(blob.id), expected=expected)
         damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files, in_log)
     finally:
         if lock is not None:

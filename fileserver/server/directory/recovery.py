@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeAlias
 
@@ -11,9 +12,10 @@ from fileserver.config import ClusterConfig
 from fileserver.host.process import collector
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.server.backend.members import configuration_of
-from fileserver.server.directory import identity, members_file
+from fileserver.server.directory import identity, last_state, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
+from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from raftnode.disk_tasks.snapshot_keeper import load_limit
@@ -24,6 +26,7 @@ from raftnode.storage.filesystem import VerifyingFileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.recovery import Recovered
 from raftnode.storage.storage import Storage
+from statemachine.interface.events import Stretch
 
 _log = logging.getLogger(__name__)
 
@@ -38,7 +41,7 @@ async def recover(
 
     Raises:
         ConfigError: the data belongs to a cluster of other servers.
-        StorageError: the directory can't be used, or its data is damaged.
+        StorageError: the directory can't be used, its data is damaged, or this build replays the log differently.
     """
     damaged: list[Path] = []
     while True:
@@ -46,6 +49,7 @@ async def recover(
         _log_damage(recovered)
         store = Store(History(config.history_bytes))
         try:
+            _verify_replay(config, storage, recovered)
             with collector.loading():
                 return store, storage, make_node(storage, recovered, StoreMachine(store))
         except SnapshotCorrupt as error:
@@ -84,6 +88,35 @@ def _open(
         storage.close()
         raise
     return storage, recovered
+
+
+def _verify_replay(config: ClusterConfig, storage: Storage, recovered: Recovered) -> None:
+    """After a change of build, replay the log into a scratch store. Raises ReplayDiverged, and what `replay` does.
+
+    Checking the node's own replay would be too late. By the time it reached the recorded index, the server could have
+    deleted blobs that only the diverged store no longer needs, taken a snapshot, and reported itself healthy.
+    """
+    expected = last_state.read(storage.directory)
+    if expected is None or expected.build == last_state.current_build():
+        return
+    snapshot = recovered.snapshot
+    if snapshot is not None and snapshot.index > expected.position.index:
+        return
+    _log.info("checking that this build replays the log correctly", extra={"previous": expected.build})
+    stretches = _read_log(storage, recovered, expected.position.index)
+    replay(storage.snapshots, snapshot, stretches, expected=expected, history_bytes=config.history_bytes)
+    gc.collect()  # There may not be enough memory for two stores.
+
+
+def _read_log(storage: Storage, recovered: Recovered, last_index: int) -> Iterator[Stretch]:
+    """Yield the log after the snapshot in pieces, up to an index. ``recovered`` holds only the newest entries."""
+    for stretch in recovered.stretches:
+        index = stretch.first_index
+        until_index = min(stretch.last_index, last_index)
+        while index <= until_index:
+            entries = storage.read_entries(index, until_index)
+            yield Stretch(term=stretch.term, first_index=index, entries=entries)
+            index += len(entries)
 
 
 def _log_damage(recovered: Recovered) -> None:

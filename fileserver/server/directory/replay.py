@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterable
 
 from fileserver.model.blobs import Blob
 from fileserver.server.backend.machine import SUPPORTED, StoreMachine
+from fileserver.server.directory.last_state import LastState
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import HISTORY_BYTES_DEFAULT, History
 from raftnode.disk_tasks.snapshot_keeper import load_at_start
 from raftnode.sessions.replica import Replica
 from raftnode.storage.errors import StorageError, WrongDirectory
@@ -20,12 +22,16 @@ def replay(
     snapshot: SnapshotMeta | None,
     stretches: Iterable[Stretch],
     on_sealed: Callable[[Blob], None] = lambda _blob: None,
+    *,
+    expected: LastState | None = None,
+    history_bytes: int = HISTORY_BYTES_DEFAULT,
 ) -> tuple[Store, Replica]:
     """Apply all entries, also those at the end that may not be committed.
 
     A short log can create more blobs than fit into memory. So only ``on_sealed`` gets to see their bytes.
 
     Raises:
+        ReplayDiverged: the replay passes the position of ``expected`` with another result.
         StorageError: the snapshot is damaged, or something has contents that this version doesn't know.
     """
 
@@ -33,16 +39,20 @@ def replay(
         on_sealed(blob)
         blob.blocks = {}
 
-    store = Store()
+    store = Store(History(history_bytes))
     store.sealer.table.on_sealed = evict
     replica = Replica(StoreMachine(store), SUPPORTED.number)
     try:
         if snapshot is not None:
             load_at_start(replica, snapshots, snapshot)
+        if expected is not None:
+            expected.require_same(store, replica)
         for stretch in stretches:
             for index, entry in enumerate(stretch.entries, stretch.first_index):
                 while replica.applied_index < index:  # An entry at which many files expire takes several calls.
                     replica.apply(index, entry)
+                if expected is not None:
+                    expected.require_same(store, replica)
     except ReleaseTooOld as error:
         raise WrongDirectory(str(error)) from error
     except ValueError as error:
