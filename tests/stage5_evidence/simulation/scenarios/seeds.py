@@ -11,6 +11,7 @@ For the evidence, the first seed runs twice, and both runs must have the same ha
 
 from __future__ import annotations
 
+import gc
 import math
 import os
 import sys
@@ -50,6 +51,9 @@ def run_seeds(script: Script, settings: Settings) -> None:
 
 
 def _run(script: Script, settings: Settings, seed: int) -> int:
+    # The previous simulation is full of reference cycles, and its disks hold many megabytes in a few objects. Python
+    # schedules collections by the number of objects, so hundreds of finished simulations would pile up.
+    gc.collect()
     cluster = Cluster(seed, settings, Trace(_tell) if "SCENARIO_TRACE" in os.environ else None)
     try:
         cluster.begin()
