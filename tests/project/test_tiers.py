@@ -63,7 +63,7 @@ def run(tmp_path):
     for name, text in FILES.items():
         (tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "tests" / name).write_text(f"import pytest\n{text}\n")
-    for name in ("tests/tiers.py", "tests/stages.py"):
+    for name in ("tests/tiers.py", "tests/stages.py", "tests/skips.py"):
         shutil.copy(ROOT / name, tmp_path / name)
     (tmp_path / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text().replace("trio_mode = true", ""))
 
@@ -158,6 +158,25 @@ def test_a_run_names_its_stages_and_says_what_else_there_is(run, tmp_path):
     assert re.findall(r"(?m)^(stage \d|the checkout)", progress) == ["stage 1", "stage 4", "the checkout"]
     assert re.search(r"stage 1.* passed: 2\nstage 4.* passed: 1\nthe checkout.* failed: 1, passed: 1\n", summary)
     assert "bin/test full" in summary
+
+
+SKIPPING = """
+import pytest
+def test_mount(): pytest.skip("needs to mount: fusermount3 isn't installed: install the package fuse3")
+@pytest.mark.skipif(True, reason="rclone isn't installed, fusermount3 isn't installed")
+def test_both(): pass
+def test_owner(): pytest.skip("needs root")
+"""
+
+
+@pytest.mark.parametrize("workers", ["-n0", "-n2"])
+def test_a_missing_program_is_reported_once_with_its_package(run, tmp_path, workers):
+    (tmp_path / "tests/project/test_skipping.py").write_text(SKIPPING)
+    output = run(workers)
+    assert output.count("fusermount3") == 1
+    assert "2 skipped: fusermount3 isn't installed; on Debian: apt install fuse3\n" in output
+    assert "1 skipped: rclone isn't installed; on Debian: apt install rclone\n" in output
+    assert "1 skipped: needs root\n" in output
 
 
 def test_plain_pytest_runs_in_parallel(run):

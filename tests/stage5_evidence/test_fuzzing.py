@@ -273,7 +273,7 @@ def test_bin_fuzz_fails_when_a_worker_dies(tmp_path: Path, monkeypatch: pytest.M
     assert "ended with status 1" in result.output
 
 
-@pytest.mark.skipif(not worker.atheris_is_there(), reason="atheris is not installed")
+@pytest.mark.skipif(not worker.atheris_is_there(), reason="atheris isn't installed")
 def test_bin_fuzz_with_atheris(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli.main, ["hello", "--inputs", "3000", "--engine", "atheris", "--dir", str(tmp_path)])
     assert result.exit_code == 0, result.output

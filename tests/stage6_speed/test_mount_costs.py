@@ -15,7 +15,7 @@ QUERY = re.compile(rb"\n(?:dir|list|info|excerpt|find|log)\b")
 GIT_STATUS_QUERIES_MAX = 3
 
 
-@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+@pytest.mark.skipif(not shutil.which("git"), reason="git isn't installed")
 def test_git_status_asks_only_about_what_it_changes(tmp_path):
     with (
         standalone_server() as address,

@@ -34,7 +34,7 @@ def running_proxy(name: str, text: str, port: int, directory: Path) -> Iterator[
 
     program = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
     if program is None:
-        pytest.skip(f"there is no {name}; on Debian: apt install {name}")
+        pytest.skip(f"{name} isn't installed")
     config = directory / "proxy.conf"
     options = ["-f", str(config)]
     if name == "nginx":

@@ -108,7 +108,7 @@ def test_the_job_finds_the_servers_and_is_not_taken_for_one() -> None:
     assert template["spec"]["securityContext"] == servers["securityContext"]
 
 
-@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd-analyze isn't installed")
 def test_systemd_understands_the_service_and_the_timer(tmp_path: Path) -> None:
     for unit in (SERVICE, TIMER):
         (tmp_path / unit.name).write_text(unit.read_text().replace("/opt/quintet/bin/quintet-fs", sys.executable))

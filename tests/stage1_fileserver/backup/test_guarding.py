@@ -21,6 +21,7 @@ from fileserver.client.sync.file_systems import FileSystems
 from tests.stage1_fileserver.backup.test_series import back_up, everything, new_cluster, restored, rot
 from tests.stage1_fileserver.backup.test_series import client as client  # noqa: PLC0414 - a fixture
 from tests.stage1_fileserver.backup.test_series import shared as shared  # noqa: PLC0414 - a fixture
+from tests.support.mounts import require_mounts
 from tests.support.programs import invoke, one_line
 from tests.support.standalone import standalone_server
 
@@ -189,8 +190,9 @@ def test_a_backup_fails_if_its_rename_leaves_a_file_behind(client, tmp_path, mon
 
 @pytest.fixture(params=["off", pytest.param("writes", marks=pytest.mark.slow)])
 def rclone(request, tmp_path):
-    if not (shutil.which("rclone") and shutil.which("fusermount3") and os.access("/dev/fuse", os.W_OK)):
-        pytest.skip("this needs rclone and FUSE")
+    if not shutil.which("rclone"):
+        pytest.skip("rclone isn't installed")
+    require_mounts()
     cloud, mounted = tmp_path / "cloud", tmp_path / "mounted"
     cloud.mkdir()
     mounted.mkdir()

@@ -45,8 +45,11 @@ def fs(running: Server, client: Client, tmp_path: Path, monkeypatch: pytest.Monk
 @pytest.fixture(scope="module")
 def exfat(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """A real file system that ignores case and modes, rounds times and has no links."""
-    if os.geteuid() or not all(map(shutil.which, ("mkfs.exfat", "mount.exfat-fuse", "losetup"))):
-        pytest.skip("this needs root, exfatprogs and exfat-fuse")
+    if os.geteuid() != 0:
+        pytest.skip("needs to mount file systems, which takes root")
+    missing = [each for each in ("mkfs.exfat", "mount.exfat-fuse", "losetup") if not shutil.which(each)]
+    if missing:
+        pytest.skip(", ".join(f"{each} isn't installed" for each in missing))
     image, mounted = tmp_path_factory.mktemp("image") / "exfat", tmp_path_factory.mktemp("exfat")
     with image.open("wb") as file:
         file.truncate(32 << 20)

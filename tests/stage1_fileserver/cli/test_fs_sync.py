@@ -344,7 +344,7 @@ def test_what_is_excluded_is_neither_transferred_nor_deleted(fs: Run, client: Cl
     assert changes(fs("get", "t/", "out", "--delete", "--exclude", "*", "--json")) == []
 
 
-@pytest.mark.skipif(not shutil.which("git"), reason="Git isn't installed")
+@pytest.mark.skipif(not shutil.which("git"), reason="git isn't installed")
 def test_patterns_mean_what_they_mean_to_git(fs: Run) -> None:
     names = ("a", "ab", "b.py", ".c", "a b", "a ", "[a]", "!x", "#x#", "*", "-", "9", "l\nb")
     make_files(Path("in"), {f"{folder}{name}": b"" for folder in ("", "d/", "d/d/", "e/d/", "n\nl/") for name in names})

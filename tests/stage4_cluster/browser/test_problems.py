@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 def cluster(browser: Browser, tmp_path: Path) -> Iterator[Cluster]:
     """A server whose clock has jumped by an hour."""
     if (library := build_library(tmp_path)) is None:
-        pytest.skip("changing a server's clock needs a C compiler")
+        pytest.skip("gcc isn't installed")
     with closing(Controls(library, tmp_path / "clock")) as clock, closing(Cluster(tmp_path / "cluster", 1)) as cluster:
         cluster.variables = NOT_FORKED | clock.environment()
         trio.run(cluster.start)

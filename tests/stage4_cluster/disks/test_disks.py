@@ -399,7 +399,7 @@ async def test_a_leader_whose_disk_hangs_is_replaced(
     """A fast disk stops the whole server. If it was slow before, heartbeats go on, and the server has to hand over."""
     library = build_library(tmp_path)
     if library is None:
-        pytest.skip("needs a C compiler, to delay flushes")
+        pytest.skip("gcc isn't installed")
     cluster = make_cluster(3, request_timeout=READY_SECONDS, **RARE_ELECTIONS)
     disks = {server: Controls(library, tmp_path / f"disk-{server}") for server in cluster.ids}
     for server, disk in disks.items():

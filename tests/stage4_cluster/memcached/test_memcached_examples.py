@@ -70,7 +70,7 @@ def test_django(make_cluster: MakeCluster, tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_php(make_cluster: MakeCluster) -> None:
     if shutil.which("php") is None or b"memcached" not in subprocess.check_output(["php", "-m"]).split():
-        pytest.skip("PHP and its extension memcached aren't installed")
+        pytest.skip("php-memcached isn't installed")
     cluster = started(make_cluster, 3)
     settings = [f"-d{line.replace(' = ', '=')}" for line in example("ini", cluster).splitlines()]
     page = PHP_PAGE % example("php", cluster)

@@ -26,7 +26,7 @@ from tests.support.mounts import Mounted, require_mounts, time_limit
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(280),
-    pytest.mark.skipif(not shutil.which("restic"), reason="needs restic"),
+    pytest.mark.skipif(not shutil.which("restic"), reason="restic isn't installed"),
 ]
 PHOTO = noise(1, 9 << 20)
 """Large enough for a multipart upload."""

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 @pytest.fixture
 def clock(tmp_path: Path) -> Iterator[Controls]:
     if (library := build_library(tmp_path)) is None:
-        pytest.skip("changing a server's clock needs a C compiler")
+        pytest.skip("gcc isn't installed")
     with closing(Controls(library, tmp_path / "clock")) as controls:
         yield controls
 

@@ -20,7 +20,7 @@ RULES = b'{"id":"month","days":30}\n{"id":"now","prefix":"z","date_us":1}\n'
 @pytest.fixture
 def clocks(tmp_path):
     if (library := build_library(tmp_path)) is None:
-        pytest.skip("changing a server's clock needs a C compiler")
+        pytest.skip("gcc isn't installed")
     with ExitStack() as stack:
         yield {each: stack.enter_context(closing(Controls(library, tmp_path / f"clock-{each}"))) for each in (1, 2, 3)}
 

@@ -37,7 +37,7 @@ TOFU_PLUGINS = os.environ.get("TOFU_PLUGIN_DIR")
 
 def needs(*programs):
     missing = [each for each in programs if not shutil.which(each)]
-    return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}")
+    return pytest.mark.skipif(bool(missing), reason=", ".join(f"{each} isn't installed" for each in missing))
 
 
 class Reader:

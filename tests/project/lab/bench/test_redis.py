@@ -22,7 +22,7 @@ def test_a_missing_redis_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not is_installed, reason="Redis isn't installed")
+@pytest.mark.skipif(not is_installed, reason="redis-server isn't installed")
 def test_every_case_is_measured_with_redis_and_with_a_cluster(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     done = run_bench("redis", "--secs", "0.1", "--rounds", "1", "--write", page)

@@ -1,0 +1,50 @@
+"""The plugin for pytest that prints one line for each reason to skip, with what to install.
+
+Pytest's own list, which ``-rs`` still shows, repeats a reason for every place that gives it. A test that lacks a
+program should give the reason "PROGRAM isn't installed".
+"""
+
+import re
+from collections import Counter
+
+import pytest
+
+_DEBIAN_PACKAGES = {
+    "aws": "awscli",
+    "fusermount3": "fuse3",
+    "losetup": "mount",
+    "mkfs.exfat": "exfatprogs",
+    "mount.exfat-fuse": "exfat-fuse",
+    "nc": "netcat-openbsd",
+    "node": "nodejs",
+    "php-memcached": "php-cli php-memcached",
+    "promtool": "prometheus",
+    "systemd-analyze": "systemd",
+}
+"""The packages that aren't named after their program."""
+_OTHER_SOURCES = {
+    "atheris": "pip install atheris",
+    "tofu": "install OpenTofu",
+    "uv": "pipx install uv",
+}
+
+
+def _explain(reason: str) -> list[str]:
+    """Return advice for each missing program that a reason names, or else the reason itself."""
+    lines = []
+    for program in re.findall(r"(\S+) isn't installed", reason):
+        package = _DEBIAN_PACKAGES.get(program, program)
+        advice = _OTHER_SOURCES.get(program, f"on Debian: apt install {package}")
+        lines.append(f"{program} isn't installed; {advice}")
+    return lines or [reason]
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    counts: Counter[str] = Counter()
+    for report in terminalreporter.stats.get("skipped", ()):
+        _path, _line, reason = report.longrepr
+        counts.update(_explain(reason.removeprefix("Skipped: ")))
+    if counts:
+        terminalreporter.section("skipped tests")
+    for line, count in counts.most_common():
+        terminalreporter.line(f"{count:>4} skipped: {line}")
