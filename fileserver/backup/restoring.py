@@ -26,6 +26,8 @@ from fileserver.backup.dumps import DumpedFiles, Interrupted
 from fileserver.backup.progress import Progress
 from fileserver.backup.sources import OpenBackup, Place, opened
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
+from fileserver.client.errors import UnsupportedError
+from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.session import expect, run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, SetRule
 from fileserver.model.files import File, Name, fold_origin
@@ -33,7 +35,6 @@ from fileserver.model.keeping.kept import Instant
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.status import ServerStatus
-from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
@@ -52,7 +53,7 @@ class NotEmpty(Exception):
 
 
 class ClusterTooOld(Exception):
-    """The cluster uses a version from before the previous release, which can't store all of a backup."""
+    """The cluster version is too low to store all of a backup."""
 
 
 @attrs.define
@@ -160,7 +161,7 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
     backup = _check(source)
     settings = backup.settings
     if backup.has_origins or settings.rule_set or settings.rows or settings.has_new_users:
-        _require_upgraded(status_of(client))
+        _require_upgraded(client)
     name = backup.checksum.encode()
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
     try:
@@ -180,10 +181,11 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
     return attrs.evolve(backup, missing_files=files, missing_versions=versions)
 
 
-def _require_upgraded(status: ServerStatus) -> None:
-    """Raise ClusterTooOld. A newer server passes, since it holds changes back until the version has risen."""
-    if status.supported_version <= PREVIOUS_VERSION and status.cluster_version < PREVIOUS_VERSION:
-        raise ClusterTooOld
+def _require_upgraded(client: Client) -> None:
+    try:
+        run(require_upgraded(client.session))
+    except UnsupportedError as error:
+        raise ClusterTooOld from error
 
 
 def _without_passed_dates(backup: Backup, now_us: int) -> Backup:

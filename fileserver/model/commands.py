@@ -16,7 +16,7 @@ from fileserver.model.errors import Error
 from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name
 from fileserver.model.users import Author
 from fileserver.model.values import value
-from fileserver.model.versions import PREVIOUS_VERSION, VERSION_5
+from fileserver.model.versions import PREVIOUS_VERSION
 
 T = TypeVar("T")
 
@@ -898,11 +898,6 @@ def content_in(command: Command) -> Content:
 def name_in(command: Command) -> Name:
     """Return the file, user or prefix that a command is about; empty if it has no such field."""
     return getattr(command, "name", b"")
-
-
-def is_audited_by_all(cluster_version: int) -> bool:
-    """Return whether every server records the changes of rights, or only the server that has proposed them."""
-    return cluster_version >= VERSION_5
 
 
 @value

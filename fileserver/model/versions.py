@@ -33,10 +33,9 @@ RELEASED_VERSION: Final = 6
 UNRELEASED_VARIABLE: Final = "QUINTET_UNRELEASED"
 """The environment variable that lets a server go beyond `RELEASED_VERSION`."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
-PREVIOUS_VERSION: Final = 4
+PREVIOUS_VERSION: Final = 5
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
-VERSION_5: Final = 5
 VERSION_7: Final = 7
 """The open version: no release has it yet, so it is the only one whose behaviour may change."""
 
@@ -56,3 +55,4 @@ STAGING_DEADLINES_SINCE: Final = 3
 UNUSED_BYTES_COUNT_SINCE: Final = 3
 """Quotas count whole blobs, also if a file or an upload has only a range of one."""
 VERSION_4: Final = 4
+VERSION_5: Final = 5

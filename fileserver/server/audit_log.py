@@ -19,7 +19,7 @@ import attrs
 
 from fileserver.host.logs.json_log import JsonLog
 from fileserver.host.logs.log_file import LogFile
-from fileserver.model.commands import Command, NoteEvent, Proposal, is_audited_by_all
+from fileserver.model.commands import Command, NoteEvent, Proposal
 from fileserver.server.backend.members import to_document
 from fileserver.server.member import Member
 from fileserver.server.service.access import describe_change
@@ -48,11 +48,9 @@ class Auditor:
         fields, version = {"event": event, **details}, self._member.backend.store.cluster_version
         if _FREQUENT.match(event):
             self._log.write(fields, event if event == "sign-in failed" else f"{event} {details['user']}")
-        elif is_audited_by_all(version):
+        else:
             batch = encode_batch([Proposal((NoteEvent(json.dumps(fields).encode()),))], version)
             self._member.node.submit(Submission(batch, lambda _results: None))
-        else:
-            self._log.write(fields)
 
     def rights_changed(self, session: int, proposal: Proposal, command: Command) -> None:
         """Record a command, with its own date: this server may be catching up."""

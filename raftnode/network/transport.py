@@ -332,7 +332,7 @@ class Transport:
             pause_us = min(2 * pause_us, self.limits.retry_max_us)
 
     def _address_of(self, peer: Peer) -> Address:
-        # Release 0.5.0 would accept a connection that is meant for another server, and close the proper one.
+        # An address at which another server answers can't be this peer's.
         taken = {each.dialled for each in self._peers.values() if each.link and each.dialled}
         address = self._book.choose(peer.server_id, self.peers, taken | {self.listen})
         if address is None:

@@ -145,6 +145,9 @@ class Node:
         if self._required_version != FIRST_VERSION:
             transport.require_version(self._required_version)
         self._version = FIRST_VERSION
+        self._take_over_term = 0
+        self._take_over_at_us = 0
+        """When to replace the leader of that term if it still holds the cluster version back."""
         """The cluster version that transport and storage have been told of."""
         members = self.replica.members or options.configuration
         self.raft: Final = Raft(
@@ -504,16 +507,23 @@ class Node:
             target = max((it for it in self.options.versions if self._all_support(servers, it)), default=oldest)
             if version.number < target.number:
                 self._appender.append_upgrade(target, now_us)
-        elif self._proposer.is_paused and self._is_held_back_by(raft.leader_id):
+        elif self._proposer.is_paused and self._is_held_back(now_us):
             raft.step(Receive(raft.leader_id, TimeoutNow(raft.current_term)), now_us)  # Take over, and raise it.
 
-    def _is_held_back_by(self, leader_id: int) -> bool:
-        """Return whether a leader of an earlier release waits for a missing member before it raises the version."""
-        return (
-            self.replica.applied_index >= self.raft.known_commit_index
-            and 0 < (self.supported_version(leader_id) or 0) <= self.options.versions[0].number
-            and not self._all_support(self.raft.configuration.members, self.options.versions[0])
-        )
+    def _is_held_back(self, now_us: int) -> bool:
+        """Return whether a leader of an earlier release waits for a missing member before it raises the version.
+
+        Such a leader stays one version below our oldest. It may support the same highest version as we do, so the
+        handshake doesn't identify it. But a leader of this release raises the version at once, so we wait and see.
+        """
+        raft = self.raft
+        oldest = self.options.versions[0]
+        if self._version.number != oldest.number - 1 or self.replica.applied_index < raft.known_commit_index:
+            return False
+        if self._take_over_term != raft.current_term:
+            self._take_over_term = raft.current_term
+            self._take_over_at_us = now_us + self.options.raft.election_timeout_us_max
+        return now_us >= self._take_over_at_us and not self._all_support(raft.configuration.members, oldest)
 
     def _all_support(self, servers: Iterable[int], version: ClusterVersion) -> bool:
         return all((self.supported_version(server) or 0) >= version.number for server in servers)

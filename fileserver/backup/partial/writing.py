@@ -6,7 +6,6 @@ file arrives whole or not at all, and equal files are skipped. So an interrupted
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
@@ -25,22 +24,22 @@ from fileserver.client import (
     NotAppliedError,
     VersionError,
 )
-from fileserver.client.history.mount_locks import is_upgraded, refuse_locked
+from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Reply, expect, run
 from fileserver.client.sync.report import Report
 from fileserver.model.answers import Details, Excerpt
-from fileserver.model.commands import Cas, Check, CheckUnlocked, Command, Delete, Proposal, Rename, Touch, Write
+from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
-from fileserver.model.files import PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, flags_of, with_flags
+from fileserver.model.files import PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
 
 _BATCH_FILES: Final = 500
-_TEMPORARY_SECONDS: Final = 600
 _DAMAGED: Final = "in the backup, {}: try another backup"
 _FULL: Final = (Reason.OVER_QUOTA, Reason.OVER_QUOTA_KEPT)
 _REFUSALS: Final = (BadRequestError, LockHeldError, NoSuchFileError, VersionError)
@@ -103,10 +102,10 @@ class Writer:
         self._report: Final = report
         self._overwrites: Final = overwrites
         self._is_dry_run: Final = is_dry_run
-        self._is_upgraded: Final = run(is_upgraded(client.session))
 
     def restore(self, selection: ChosenFiles) -> None:
         """Write the files, and report those that fail. Raises ClientError if the others would fail too."""
+        run(require_upgraded(self._client.session))
         if self._overwrites and not self._is_dry_run:
             self._refuse_locked(selection)
         self._report.expect(selection.files, selection.size_bytes)
@@ -215,7 +214,7 @@ class Writer:
 
     def _write_all(self, steps: Sequence[_Step]) -> None:
         """Write files in one transaction. If that is refused, halve it until the file at fault is alone."""
-        if len(steps) > 1 and not self._is_dry_run and not any(map(self._needs_rename, steps)):
+        if len(steps) > 1 and not self._is_dry_run:
             with suppress(*_REFUSALS):
                 self._commit(steps)
                 for entry, _ in steps:
@@ -235,20 +234,18 @@ class Writer:
 
     def _write(self, step: _Step) -> None:
         entry = step.entry
-        if self._is_upgraded and not self._is_dry_run:  # This waits for a lock whose program has just ended.
-            run(refuse_locked(self._client.session, [entry.name]))
         if self._is_dry_run:
             for _ in entry.pieces() if entry.file.size > SMALL_BYTES else ():  # This finds damage.
                 pass
-        elif self._needs_rename(step):
-            self._write_and_rename(entry, step.command)
-        elif entry.file.size > SMALL_BYTES:
+            return
+        run(refuse_locked(self._client.session, [entry.name]))  # This waits for a lock whose program has just ended.
+        if entry.file.size > SMALL_BYTES:
             self._stream(self._commands([step]), entry)
         else:
             self._commit([step])
 
     def _commands(self, steps: Sequence[_Step]) -> tuple[Cas | CheckUnlocked, ...]:
-        checks = (CheckUnlocked(step.entry.name) for step in steps if self._is_upgraded)
+        checks = (CheckUnlocked(step.entry.name) for step in steps)
         return *checks, *(step.command for step in steps)
 
     def _commit(self, steps: Sequence[_Step]) -> None:
@@ -256,23 +253,9 @@ class Writer:
 
     def _stream(self, commands: Sequence[Command], entry: Entry) -> None:
         with run(self._client.session.upload(commands, entry.file.size)) as upload:
-            for piece in entry.pieces() if entry.file.size > SMALL_BYTES else [bytes_of(entry.file.content)]:
+            for piece in entry.pieces():
                 run(upload.send(piece))
             run(upload.commit())
-
-    def _needs_rename(self, step: _Step) -> bool:
-        """Return whether a file has memcached's flags, which release 0.5.0 sets only in an unconditional write."""
-        return not self._is_upgraded and bool(flags_of(step.attributes))
-
-    def _write_and_rename(self, entry: Entry, cas: Cas) -> None:
-        temporary = b"%b.restoring-%b" % (cas.name, secrets.token_hex(8).encode())
-        self._stream([Write(temporary, b"", _TEMPORARY_SECONDS, cas.attributes)], entry)
-        commands = Check(cas.name, cas.if_version), Rename(temporary, cas.name), Touch(cas.name, cas.exptime)
-        try:
-            run(self._client.session.call(Proposal(commands, is_transaction=True)))
-        except _REFUSALS:
-            run(self._client.session.call(Proposal((Delete(temporary),))))
-            raise
 
     def _refused(self, name: Name, error: ClientError | DamagedContent) -> None:
         if isinstance(error, DamagedContent):

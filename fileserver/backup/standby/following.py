@@ -2,7 +2,7 @@
 
 A comparison makes the target equal to one instant of the source. From there on, the source's watch names the versions
 of each transaction, and the target's watch names the files that others have changed there. Nothing outlives a gap in
-either watch. Without amendments, as with release 0.5.0, the watches aren't complete: an *audit* then compares the
+either watch. A target without a history can't be watched: an *audit* then compares the
 listings regularly, and the report is only as recent as the last one.
 """
 
@@ -223,9 +223,8 @@ class Standby:
             changes = feed.take_transaction()
             if changes[-1].what == "amend" or not self.sender.own_versions.pop(changes[-1].version, False):
                 self._note(changes, stretch.suspects)
-        is_complete = is_watched and None not in (feed.amendments, stretch.source.feed.amendments)
         covered, offset, began_at = stretch.covered, pair.source.status.clock - pair.target.status.clock, now()
-        if is_complete and abs(offset - stretch.clock_offset) <= _CHECK_SECONDS:
+        if is_watched and abs(offset - stretch.clock_offset) <= _CHECK_SECONDS:
             covered = VERSION_MAX, max(covered[1], feed.confirmed_at)
         elif began_at >= stretch.next_audit_at:
             originals, copies = await pair.source.listed(pair.prefix), await pair.target.listed(pair.prefix)
@@ -242,5 +241,5 @@ class Standby:
 
 def _watcher(side: Side, confirm_seconds: float) -> Watcher:
     watcher = Watcher(side.session, side.prefix, None, confirm_seconds=confirm_seconds, with_content=False)
-    watcher.feed.amendments = deque() if side.is_upgraded else None
+    watcher.feed.amendments = deque()
     return watcher

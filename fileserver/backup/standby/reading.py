@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from fileserver.client import ClientError, DeniedError, GoneError, NoSuchFileError, NotAppliedError, VersionError
-from fileserver.client.history.mount_locks import is_upgraded
+from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.selection.choosing import may_read_all
 from fileserver.client.session import Download, Session, expect, files_in, status_in
 from fileserver.model.answers import DumpHead, Excerpt, FilePage, LostFile
 from fileserver.model.contents import bytes_of
-from fileserver.model.digests import BLOCK_BYTES, TINY_BYTES_MAX, digest_of
+from fileserver.model.digests import BLOCK_BYTES, digest_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS, File, Name, as_file
 from fileserver.model.queries import Dump, GetStatus, ListFiles, ReadRange
 from fileserver.model.status import ServerStatus
@@ -41,8 +41,6 @@ class Side:
         self.status = ServerStatus()
         self.max_file_bytes = MAX_FILE_BYTES_DEFAULT
         """This also limits the content of a transaction."""
-        self.is_upgraded = False
-        """Whether the cluster has digests, amendments, and transactions that set flags. Release 0.5.0 has none."""
         self.lost: Final[set[int]] = set()  # The versions that an inventory couldn't read.
 
     def now_us(self) -> int:
@@ -54,7 +52,7 @@ class Side:
         self.status = status_in(await self.session.call(GetStatus()))
         if self.status.cluster_id is None and self.session.servers.cluster_id:
             raise NotAppliedError(f"server {self.status.id} is still catching up with its cluster")
-        self.is_upgraded = await is_upgraded(self.session)
+        await require_upgraded(self.session)
         self.max_file_bytes = self.status.max_file_bytes or self.max_file_bytes
 
     async def require_all(self, who: str) -> None:
@@ -64,8 +62,8 @@ class Side:
             raise DeniedError(f"{who} needs the permission to read all of {what}: get it, or name a longer PREFIX")
 
     async def inventory(self, prefix: Name, version: int = 0) -> Inventory:
-        """Describe the files with a prefix, or one version of a file. Servers of 0.5.0 have to send all content."""
-        query = Dump(prefix, with_details=True, skips_lost=True, with_digests=self.is_upgraded, version=version)
+        """Describe the files with a prefix, or one version of a file."""
+        query = Dump(prefix, with_details=True, skips_lost=True, with_digests=True, version=version)
         with await self.session.download(query) as download:
             found, now_us = Inventory(expect(DumpHead, download.item).version, {}, [], {}), self.now_us()
             while not isinstance(item := await download.receive(), End):
@@ -73,22 +71,19 @@ class Side:
                     found.lost.append(item.name)
                     continue
                 for name, file in expect(FilePage, item).files:
-                    size, digests = file.size, bytes_of(file.content)
-                    if query.with_digests:
-                        if download.streamed_bytes:
-                            digests = b"".join([block async for block in _blocks_in(download)])
-                        number, found.sources[name], digests = digests.split(b" ", 2)
-                        size = int(number)
-                    elif size > TINY_BYTES_MAX:
-                        digests = b"".join([digest_of(block) async for block in _blocks_in(download, digests)])
-                    found.files[name] = _dated(as_file((*file[:2], size, digests, *file[4:])), now_us)
+                    description = bytes_of(file.content)
+                    if download.streamed_bytes:
+                        description = b"".join([block async for block in _blocks_in(download)])
+                    size, found.sources[name], digests = description.split(b" ", 2)
+                    found.files[name] = _dated(as_file((*file[:2], int(size), digests, *file[4:])), now_us)
         found.files.update(lost := await self.look_up(found.lost))
         self.lost.update(file.version for file in lost.values())
         return found
 
     async def digests(self, name: Name, file: File) -> bytes:
         """Return the digests of a large version. Raises GoneError and NoSuchFileError if it was replaced."""
-        if self.is_upgraded and not (found := await self.inventory(name, file.version)).lost:
+        found = await self.inventory(name, file.version)
+        if not found.lost:
             return bytes_of(found.files[name].content)
         return b"".join([digest_of(block) async for block in self.blocks(name, file)])
 
@@ -128,8 +123,8 @@ def _dated(file: File, now_us: int) -> File:
     return file._replace(deadline_us=file.deadline_us + now_us) if file.deadline_us else file
 
 
-async def _blocks_in(download: Download, beginning: bytes = b"") -> AsyncIterator[bytes]:
-    buffer = bytearray(beginning)
+async def _blocks_in(download: Download) -> AsyncIterator[bytes]:
+    buffer = bytearray()
     while (piece := await download.read()) or buffer:
         buffer += piece
         while len(buffer) >= (BLOCK_BYTES if piece else 1):

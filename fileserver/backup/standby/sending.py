@@ -167,7 +167,7 @@ class Sender:
         """Return a copy's attributes with the date and the source, if there is room: only a restore can set dates."""
         seconds, microseconds = divmod(original.modified_us, MICROSECONDS)
         added = {files.MTIME_ATTRIBUTE: f"{seconds}.{microseconds:06}"} if original.modified_us else {}
-        source_id = self._target.is_upgraded and self._source.status.cluster_id
+        source_id = self._source.status.cluster_id
         for more in (added | {files.SOURCE_ATTRIBUTE: source_id} if source_id else added, added):
             attributes = tuple(sorted((more | dict(original.attributes)).items()))
             if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
@@ -209,9 +209,6 @@ class Sender:
         group: list[_Step] = []
         used = size_bytes = attributes = 0
         for step in steps:
-            if self._goes_alone(step):
-                yield [step]
-                continue
             own = sum(len(getattr(each, "attributes", ())) for each in step.commands)
             used, size_bytes, attributes = used + len(step.commands), size_bytes + step.size_bytes, attributes + own
             is_full = used > TRANSACTION_COMMANDS_MAX or attributes > commands.TRANSACTION_ATTRIBUTES_MAX
@@ -222,25 +219,21 @@ class Sender:
         if group:
             yield group
 
-    def _goes_alone(self, step: _Step) -> bool:
-        """Return whether a step sets flags, which transactions of release 0.5.0 can't."""
-        return not self._target.is_upgraded and type(it := step.commands[0]) is Cas and flags_of(it.attributes) > 0
-
     async def _commit(self, steps: Sequence[_Step]) -> None:
         self._pair.require_same_source()
-        session, is_alone, began_us = self._target.session, self._goes_alone(steps[0]), self._source.now_us()
+        began_us = self._source.now_us()
         for step in steps:  # Earlier transactions can take long, so each time to live is calculated only now.
             if step.original and step.commands and isinstance(last := step.commands[-1], Cas | Touch):
                 step.commands[-1] = replace(last, exptime=step.original.exptime(began_us))
         plain = tuple(command for step in steps if not step.is_streamed for command in step.commands)
         try:
             if streamed := [step for step in steps if step.is_streamed]:
-                version = await self._stream(plain, streamed, steps[0].size_bytes if is_alone else None)
+                version = await self._stream(plain, streamed)
             else:
                 proposal = Proposal(plain, is_transaction=True)
-                version = expect(int, await (session.call_idempotent(plain) if is_alone else session.call(proposal)))
+                version = expect(int, await self._target.session.call(proposal))
         except BadRequestError as error:
-            if not error.name or is_alone:
+            if not error.name:
                 error.args = (f"{await self._refused_in(steps, error)}: {error}",)
             raise
         changed = [step.original for step in steps if step.original]
@@ -255,8 +248,8 @@ class Sender:
             self.deleted += not original.version
             self._on_sent(original.size)
 
-    async def _stream(self, plain: Sequence[Command], streamed: Sequence[_Step], size_bytes: int | None) -> int:
-        with await self._target.session.upload([*plain, *streamed[0].commands], size_bytes) as upload:
+    async def _stream(self, plain: Sequence[Command], streamed: Sequence[_Step]) -> int:
+        with await self._target.session.upload([*plain, *streamed[0].commands], None) as upload:
             try:
                 for step in streamed:
                     if step is not streamed[0]:

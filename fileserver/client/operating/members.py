@@ -2,7 +2,7 @@
 
 A member's own address may lead nowhere from here, or to another cluster, as behind a load balancer, a tunnel or
 published ports. So the server that the client does reach relays the request. The client connects to the member only if
-that server has no link to it, or if one of the two runs release 0.5.0.
+that server has no link to it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ async def relay(call: Callable[[Relay], Awaitable[Reply]], server_id: int, reque
     """Return a member's reply; None if the server that ``call`` reaches can't ask the member. Raises ClientError."""
     try:
         reply = await call(Relay(server_id, b"".join(encode(request))))
-    except UnsupportedError:
+    except UnsupportedError:  # Servers before 0.6.0 have to be found and stopped for their upgrade.
         return None
     if reply == NO_REPLY:
         why = f"no answer within {RELAY_SECONDS:g} s"

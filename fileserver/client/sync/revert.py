@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError
-from fileserver.client.history.mount_locks import is_upgraded, patiently, refuse_locked
+from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, explaining_gaps, find_instant
 from fileserver.client.selection.choosing import Selection, select
 from fileserver.client.selection.clashes import ClashError, namesakes_in, obstacles_among, refuse_clash
@@ -62,23 +63,16 @@ async def revert_all(
     instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
     await refuse_clash(session, prefix[: prefix.rfind(b"/") + 1], instant.version)
     if not (exclusions.patterns or instant.unknown) and KINDS == (LOCK,):  # The store skips no other kind.
+        await require_upgraded(session)  # An older store would ignore the locks of mounts.
         try:
             async with explaining_gaps(session, prefix, instant.version, is_prefix=True):
-                if await is_upgraded(session) or await _spares_locks(session, prefix, instant.version):
-                    command = RevertAll(prefix, instant.version)
-                    return expect(int, await patiently(session, lambda: session.call(Proposal((command,))))), Unknown()
+                command = RevertAll(prefix, instant.version)
+                return expect(int, await patiently(session, lambda: session.call(Proposal((command,))))), Unknown()
         except GoneError:
             if not skips_unknown:
                 raise
     differences, unknown = await compare(session, prefix, instant.version, exclusions, skips_unknown=skips_unknown)
     return await revert_files(session, prefix, differences), unknown
-
-
-async def _spares_locks(session: AnySession, prefix: Name, version: int) -> bool:
-    """Return whether `RevertAll` of cluster version 4 would replace no held lock. Raises LockHeldError."""
-    differences, _ = await compare(session, prefix, version, Exclusions([]), skips_unknown=False)
-    await refuse_locked(session, [each.name for each in differences])
-    return all([await _was_absent(session, name, version) for name in (await select(session, prefix)).skipped])
 
 
 async def compare(
@@ -152,8 +146,8 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
     """Revert files in few transactions, and return their number. Raises OutcomeUnknownError if only some are done."""
     if prefix:  # Otherwise a missing permission might show only after the first transactions.
         await session.call(MayWrite(prefix))
+    await require_upgraded(session)
     await refuse_locked(session, [each.name for each in differences])
-    has_checks = await is_upgraded(session)
     parts, done = [sorted(differences, key=lambda each: database_of(each.name))] if differences else [], 0
     while parts:
         part = parts.pop()
@@ -161,7 +155,7 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
             parts += _cut(part, TRANSACTION_FILES)
             continue
         try:
-            checks = (CheckUnlocked(each.name) for each in part if has_checks)
+            checks = (CheckUnlocked(each.name) for each in part)
             commands = (*checks, *(command for each in part for command in _commands_for(each)))
             await session.call(Proposal(commands, is_transaction=True))
             done += len(part)

@@ -17,7 +17,6 @@ import trio
 from fileserver.model.admin import LEADER, NO_REPLY, NOT_RELAYED, RELAY_SECONDS, Relayable
 from fileserver.model.errors import invalid
 from fileserver.model.users import ANONYMOUS, Author
-from fileserver.model.versions import VERSION_5
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.replies import encode_answer, encode_error
@@ -69,7 +68,8 @@ class Relays:
             return encode_error(_NOT_RELAYABLE)
         server_id = (self._node.raft.leader_id or 0) if relay.server_id == LEADER else relay.server_id
         is_crowded = len(self._waiting) >= _WAITING_MAX and not is_admin
-        if is_crowded or (self._node.supported_version(server_id) or 0) < VERSION_5:
+        is_linked = self._node.supported_version(server_id) is not None
+        if is_crowded or not is_linked:
             return encode_answer(NOT_RELAYED)
         # The time of the start keeps a late answer from passing for that to another question after a restart.
         number = b"%d %d" % (self._node.options.started_at_ms, next(self._numbers))

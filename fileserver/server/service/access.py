@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from fileserver.model import commands
-from fileserver.model.commands import DECLARATIONS, Aborted, Command, Proposal, Result, is_audited_by_all, name_in
+from fileserver.model.commands import DECLARATIONS, Aborted, Command, Proposal, Result, name_in
 from fileserver.model.contents import bytes_of, is_loose
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
@@ -213,8 +213,7 @@ class AccessControl:
         self._record(event, caller, caller.author, **details)
 
     def audit(self, recipient: Recipient, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
-        """Record denied proposals, backups, the removal of kept versions, and the changes that the store hasn't."""
-        version = self._store.cluster_version
+        """Record denied proposals, backups, and the removal of kept versions."""
         for proposal, result in zip(proposals, results, strict=True):
             author, asked = proposal.author, proposal.commands
             if isinstance(result.error if isinstance(result, Aborted) else result, Denied):
@@ -229,9 +228,6 @@ class AccessControl:
                     self._record("versions removed", recipient, author, name=command.name)
                 elif isinstance(command, commands.NoteBackup):
                     self._record("backup completed", recipient, author)
-                elif DECLARATIONS[type(command)].event and self._audit_log and not is_audited_by_all(version):
-                    fields = describe_change(self._store, proposal, command)
-                    self._audit_log(fields.pop("event"), fields)
 
     @property
     def is_audited(self) -> bool:

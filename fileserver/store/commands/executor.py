@@ -42,14 +42,13 @@ from fileserver.model.commands import (
     SetAttributes,
     Staged,
     Truncate,
-    is_audited_by_all,
 )
 from fileserver.model.contents import Content, pieces_of, size_of, slice_of
 from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.files import File
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, Rights
 from fileserver.model.values import replace
-from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, VERSION_4
+from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, VERSION_4, VERSION_5
 from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
@@ -133,7 +132,7 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
             outcome = handle(command := (filled or proposal.commands)[0], changes)
             result = outcome if isinstance(outcome, _RESULTS) else (yield from outcome)
             yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
-            if DECLARATIONS[type(command)].event and is_audited_by_all(state.cluster_version):
+            if DECLARATIONS[type(command)].event and state.cluster_version >= VERSION_5:
                 state.on_rights_changed(session, proposal, command)
     except Refused as refused:
         result = refused.error

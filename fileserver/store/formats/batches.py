@@ -57,7 +57,7 @@ import attrs
 import cbor2
 
 from fileserver.model.blobs import PACKED_ID, BlobIds, pack_ids, unpack_ids
-from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Staged, is_audited_by_all
+from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Staged
 from fileserver.model.contents import PIECE_BYTES, as_content, loaded_pieces, size_of
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -70,6 +70,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.skew import DoubtfulDate
 from fileserver.model.users import ANONYMOUS, Author
+from fileserver.model.versions import VERSION_5
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
@@ -227,7 +228,7 @@ def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], clust
                 fields[place] = size_of(fields[place])
             commands.append([DECLARATIONS[type(command)].tag, *fields])
         once, author, staged = proposal.once, proposal.author, proposal.staged
-        option = proposal.address if proposal.address and is_audited_by_all(cluster_version) else proposal.keeps_access
+        option = proposal.address if proposal.address and cluster_version >= VERSION_5 else proposal.keeps_access
         items.append(
             (
                 commands,
@@ -354,7 +355,7 @@ def _decode_proposals(encoded: bytes, read: _Read, cluster_version: int) -> list
     proposals = []
     items = cbor2.loads(encoded, max_depth=_PROPOSALS_DEPTH, allow_indefinite=False, immutable=True)
     for commands, is_transaction, once, author, staged, *options in items:
-        address = options.pop() if options and type(options[0]) is str and is_audited_by_all(cluster_version) else ""
+        address = options.pop() if options and type(options[0]) is str and cluster_version >= VERSION_5 else ""
         if options not in ([], [True]):
             raise ValueError(f"a proposal has unknown options: {options!r:.50}")
         proposal = Proposal(

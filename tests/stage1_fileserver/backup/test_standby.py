@@ -13,7 +13,6 @@ import pytest
 
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.client import BadRequestError, Client, NoSuchFileError
-from fileserver.client.history import mount_locks
 from fileserver.client.session import run
 from fileserver.client.watches.feed import Feed
 from fileserver.model.commands import ANY_VERSION, Proposal, SetQuota, SetRule, SetTags, Touch, Write
@@ -29,7 +28,6 @@ from tests.support.without_raft import server_without_raft
 
 LARGE = os.urandom(2**20 + 5)
 _FOLDERS = count()
-RELEASES = pytest.mark.parametrize("release", ["0.6.0", pytest.param("0.5.0", marks=pytest.mark.full)], indirect=True)
 
 
 @pytest.fixture(scope="module")
@@ -59,13 +57,6 @@ def target(relays):
 @pytest.fixture
 def top():
     return f"folder{next(_FOLDERS)}/"
-
-
-@pytest.fixture
-def release(request, monkeypatch):
-    """Use only the requests that the servers of a release have."""
-    if request.param == "0.5.0":
-        monkeypatch.setattr(mount_locks, "VERSION_5", 1000)
 
 
 def write_many(client, prefix, files):
@@ -135,8 +126,7 @@ def test_large_transactions_arrive_as_one(source, target, top):
     assert files_of(target, top) == files_of(source, top)
 
 
-@RELEASES
-def test_changes_without_a_version_and_those_in_the_standby_are_repaired(source, target, top, release):
+def test_changes_without_a_version_and_those_in_the_standby_are_repaired(source, target, top):
     for name in ("renewed", "tagged", "edited", "removed"):
         source.write(top + name, "1", expires_in_seconds=1000)
     with following(source, target, top) as standby:
@@ -159,8 +149,7 @@ def test_a_version_that_is_already_replaced_arrives_with_its_attributes_and_expi
 
 
 @pytest.mark.parametrize("size", [1, 70_000])
-@RELEASES
-def test_memcached_flags_arrive(source, target, top, size, release):
+def test_memcached_flags_arrive(source, target, top, size):
     name = f"{top}key".encode()
     run(source.session.call_idempotent([Write(name, LARGE[:size], 0, with_flags(7))]))
     with following(source, target, top) as standby:
@@ -278,9 +267,8 @@ def test_the_delay_grows_while_the_standby_is_down_although_nothing_changes(sour
             assert time.monotonic() - ended_at <= standby.report()[1]
 
 
-@RELEASES
 @pytest.mark.parametrize("size", [1, 1000, 200_000])
-def test_equal_attributes_prove_nothing(source, target, top, size, release):
+def test_equal_attributes_prove_nothing(source, target, top, size):
     """Not even the checksum, or the date and version that release 0.5.0 has put into a copy's mtime."""
     attributes = {"checksum-sha256": "the same", "mtime": "1700000000.000001007"}
     source.write(top + "a", b"1" * size, attributes=attributes), source.write(top + "same", b"1" * size)
@@ -292,8 +280,7 @@ def test_equal_attributes_prove_nothing(source, target, top, size, release):
     assert files_of(target, top) == files_of(source, top)
 
 
-@RELEASES
-def test_the_report_covers_expiry_and_tags(source, target, top, release):
+def test_the_report_covers_expiry_and_tags(source, target, top):
     source.write(top + "kept", "1", expires_in_seconds=1000), source.write(top + "tagged", LARGE)
     source.write(top + "brief", "1")
     with following(source, target, top) as standby:

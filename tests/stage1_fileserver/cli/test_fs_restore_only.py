@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 import re
 import shutil
 import socket
@@ -19,7 +18,6 @@ from fileserver.backup.partial.writing import Writer
 from fileserver.backup.sources import opened
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.client import Client
-from fileserver.client.history import mount_locks
 from fileserver.client.session import run
 from fileserver.config import Address
 from fileserver.model.commands import Proposal, Write
@@ -200,11 +198,7 @@ def test_different_files_are_replaced_only_when_asked(only: Run, client: Client)
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("cluster_version", [4, 5])
-def test_times_to_live_and_the_flags_of_memcached_come_back(
-    only: Run, client: Client, alone: Address, cluster_version: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(mount_locks, "VERSION_5", 5 if cluster_version == 5 else math.inf)
+def test_times_to_live_and_the_flags_of_memcached_come_back(only: Run, client: Client, alone: Address) -> None:
     assert only("cache/").returncode == 0
     assert [(it.text_name, round(it.expires_in_seconds, -3)) for it in client.list()] == [
         ("cache/flagged", 2000),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import shutil
 import socket
 import sqlite3
@@ -17,13 +16,6 @@ from fileserver.client.sync import revert
 from tests.support.programs import invoke
 
 pytestmark = pytest.mark.full
-
-
-@pytest.fixture(params=["store checks", "client checks"])
-def either_version(request, monkeypatch):
-    """Also run a test as with a cluster of version 4. The client then sends only requests of release 0.5.0."""
-    if request.param == "client checks":
-        monkeypatch.setattr(mount_locks, "VERSION_5", math.inf)
 
 
 @pytest.fixture
@@ -52,7 +44,6 @@ def assert_refused(done, folder):
     assert socket.gethostname()[-40:].encode() in done.stderr
 
 
-@pytest.mark.usefixtures("either_version")
 @pytest.mark.parametrize("options", [(), ("--exclude", "*-shm")])
 def test_a_revert_of_only_the_log_waits_for_the_database(database, fs, b, client, folder, options, monkeypatch):
     for module in (revert, reverting):
@@ -70,7 +61,6 @@ def test_a_revert_of_only_the_log_waits_for_the_database(database, fs, b, client
     assert rows_in(b / "db") == [1]
 
 
-@pytest.mark.usefixtures("either_version")
 @pytest.mark.parametrize("name", ["db", "db-wal"])
 def test_a_recursive_revert_of_one_file_waits_for_the_database(database, fs, client, folder, name):
     then = client.write(f"{folder}mark", b"")
@@ -79,7 +69,6 @@ def test_a_recursive_revert_of_one_file_waits_for_the_database(database, fs, cli
     assert database.execute("select n from rows").fetchall() == [(1,), (2,)]
 
 
-@pytest.mark.usefixtures("either_version")
 def test_a_restore_changes_nothing_until_the_database_is_closed(database, fs, b, client, folder, tmp_path):
     client.write(f"{folder}a", b"old")
     assert fs("backup", tmp_path / "backup").returncode == 0
@@ -140,7 +129,6 @@ def test_a_database_that_is_opened_during_a_revert_stays_whole(a, client, folder
     assert rows_in(a / "db") == [1, 2]
 
 
-@pytest.mark.usefixtures("either_version")
 @pytest.mark.parametrize("exclude", [(), "other"])
 def test_a_held_lock_stays_although_its_name_was_a_file(client, folder, exclude):
     client.keep(folder)

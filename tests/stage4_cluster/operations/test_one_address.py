@@ -268,7 +268,7 @@ async def test_members_are_changed_and_stopped_through_a_load_balancer(make_clus
 
 
 @pytest.mark.slow
-async def test_members_of_the_previous_release_are_out_of_reach_but_not_down(make_cluster, previous_release):
+async def test_members_of_the_previous_release_are_reached_through_one_address(make_cluster, previous_release):
     cluster = hide(make_cluster(3, **RARE_ELECTIONS))
     cluster.checkout = previous_release
     await cluster.start()
@@ -277,12 +277,21 @@ async def test_members_of_the_previous_release_are_out_of_reach_but_not_down(mak
         cluster.checkout = checkout
         await cluster.start(1)
         await cluster.same_everywhere()
-        output = fs(published(cluster, 1), "health", status=4)
-        assert "can't be reached from here" in output
-        assert "Start it" not in output
-        assert fs(published(cluster, 1), "top").count("is left out") == 2
-        everybody = ",".join(str(published(cluster, each)) for each in cluster.ids)
-        assert "servers 1, 2, 3 hold the same files" in fs(everybody, "verify")
+        assert "is left out" not in fs(published(cluster, 1), "top")
+        assert "servers 1, 2, 3 hold the same files" in fs(published(cluster, 1), "verify")
+
+
+@pytest.mark.slow
+async def test_members_that_cannot_relay_are_out_of_reach_but_not_down(make_cluster, release_0_5):
+    cluster = hide(make_cluster(3, **RARE_ELECTIONS))
+    cluster.checkout = release_0_5
+    await cluster.start()
+    await cluster.same_everywhere()
+    output = fs(published(cluster, 1), "health", status=4)
+    assert "can't be reached from here" in output
+    assert "Start it" not in output
+    everybody = ",".join(str(published(cluster, each)) for each in cluster.ids)
+    assert "servers 1, 2, 3 hold the same files" in fs(everybody, "verify")
 
 
 @pytest.mark.slow

@@ -35,7 +35,6 @@ async def test_one_client_floods_a_follower_over_s3(aged: AgedCluster) -> None:
         first = await eventually("the flood comes first", is_first)
         assert "  shop/\n" in aged.fs(elsewhere, "--user root top")
     assert (first["address"], first["protocol"], first["servers"]) == ("127.0.0.1", "s3", [follower])
-    assert "operator-" not in aged.fs(elsewhere, "users"), "the temporary admin is gone"
 
 
 @pytest.mark.slow

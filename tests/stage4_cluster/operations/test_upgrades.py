@@ -38,7 +38,7 @@ async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
     return text in cluster.log(server_id)
 
 
-@pytest.mark.parametrize(("release", "version"), [("release_0_5", 4), ("release_0_6", 5)])
+@pytest.mark.parametrize(("release", "version"), [("release_0_6", 5), ("release_0_7", 6)])
 async def test_clients_notice_no_rolling_upgrade(
     make_cluster: MakeCluster, release: str, version: int, request: pytest.FixtureRequest
 ) -> None:
@@ -88,9 +88,9 @@ async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, p
         assert re.match(refusal.encode(), await client.ask(NEW_REQUEST))
 
 
-@pytest.mark.parametrize("leader", [1, 2], ids=["led by this release", "led by 0.6.0"])
+@pytest.mark.parametrize("leader", [1, 2], ids=["led by this release", "led by 0.7.0"])
 async def test_the_version_rises_as_far_as_all_members_support(
-    make_cluster: MakeCluster, release_0_5: Path, release_0_6: Path, leader: int
+    make_cluster: MakeCluster, release_0_6: Path, release_0_7: Path, leader: int
 ) -> None:
     async def upgrade(server: int, checkout: Path) -> None:
         cluster.checkout = checkout
@@ -103,18 +103,14 @@ async def test_the_version_rises_as_far_as_all_members_support(
         return await cluster.leader() == leader
 
     cluster = make_cluster(3)
-    cluster.checkout = release_0_5
+    cluster.checkout = release_0_6
     await cluster.start()
-    await eventually("the old version is in use", lambda: uses_version(cluster, 1, 4))
+    await eventually("the old version is in use", lambda: uses_version(cluster, 1, 5))
     await upgrade(1, ROOT)
-    await upgrade(2, release_0_6)
-    async with connected(cluster.port(1)) as client:
-        refusal = b"version 5, and the cluster uses 4: start server 3 with release 0.6.0 or later"
-        assert refusal in await client.ask(b"revoke-secrets anna\r\n")
-        await eventually("the chosen server leads", hand_over)
-        await upgrade(3, ROOT)
-        await eventually("the version of 0.6.0 is in use", lambda: uses_version(cluster, 1, 5))
-        assert b"cluster version" not in await client.ask(b"revoke-secrets anna\r\n")
+    await upgrade(2, release_0_7)
+    await eventually("the chosen server leads", hand_over)
+    await upgrade(3, ROOT)
+    await eventually("the version of 0.7.0 is in use", lambda: uses_version(cluster, 1, 6))
     await cluster.same_everywhere()
     await upgrade(2, ROOT)
     await eventually("the cluster version rises", lambda: has_risen(cluster))
@@ -129,12 +125,15 @@ async def test_a_server_that_has_not_caught_up_refuses_nothing_for_good(make_clu
         assert (await client.ask(NEW_REQUEST)).startswith(b"ERR_INTERNAL not applied")
 
 
+@pytest.mark.parametrize("unreleased", ["", "1"], ids=["by default", "with the open version"])
+@pytest.mark.parametrize("release", ["release_0_6", "release_0_7"])
 async def test_a_cluster_that_has_never_been_complete_is_upgraded(
-    make_cluster: MakeCluster, previous_release: Path
+    make_cluster: MakeCluster, release: str, unreleased: str, request: pytest.FixtureRequest
 ) -> None:
-    """A leader of the previous release stays below its own version until it has seen all members."""
+    """A leader of these releases stays at version 4 until it has seen all members."""
     cluster = make_cluster(5, **QUICK_ELECTIONS)
-    cluster.checkout = previous_release
+    cluster.checkout = request.getfixturevalue(release)
+    cluster.variables = {"QUINTET_UNRELEASED": unreleased}
     await cluster.start(1, 2, 3, 4)
     follower = min({1, 2} - {await cluster.leader()})
     await eventually("it serves", lambda: uses_version(cluster, follower, PREVIOUS_VERSION - 1))
@@ -146,9 +145,45 @@ async def test_a_cluster_that_has_never_been_complete_is_upgraded(
     await cluster.same_everywhere()
 
 
-async def test_an_older_release_needs_all_servers_stopped(make_cluster: MakeCluster, release_0_4: Path) -> None:
+@pytest.mark.parametrize("release", ["release_0_5", "release_0_7"])
+async def test_commands_refuse_a_cluster_at_version_4_and_change_nothing(
+    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    old_cluster = make_cluster(3, **QUICK_ELECTIONS)
+    old_cluster.checkout = request.getfixturevalue(release)
+    running = (1, 2, 3) if release == "release_0_5" else (1, 2)
+    await old_cluster.start(*running)
+    await eventually("version 4 is in use", lambda: uses_version(old_cluster, 1, 4))
+    new_cluster = make_cluster(1, **QUICK_ELECTIONS)
+    await new_cluster.start()
+    old = f"127.0.0.1:{old_cluster.port(1)}"
+    new = f"127.0.0.1:{new_cluster.port(1)}"
+    backup = tmp_path / "backup"
+    with Client(old) as client:
+        client.keep("docs/")
+        first = client.write("docs/a", b"first")
+        assert run_program("fs", "--servers", old, "backup", backup).returncode == 0
+        second = client.write("docs/a", b"second")
+        for command in (
+            f"{old} revert -r docs/ --at {first}",
+            f"{old} revert -r docs/ --at {first} --exclude b",
+            f"{old} revert -r docs/a --at {first}",
+            f"{old} restore {backup}",
+            f"{old} restore {backup} --only docs/ --overwrite",
+            f"{old} copy --to {new}",
+            f"{new} copy --to {old} --delete --follow",
+        ):
+            done = run_program("fs", "--servers", *command.split())
+            assert done.returncode == 2, command
+            assert "start all of its servers with release" in done.stderr, command
+        assert client.stat("docs/a").version == second
+    with Client(new) as client:
+        assert not client.list()
+
+
+async def test_an_older_release_needs_all_servers_stopped(make_cluster: MakeCluster, release_0_5: Path) -> None:
     cluster = make_cluster(3, **QUICK_ELECTIONS)
-    cluster.checkout = release_0_4
+    cluster.checkout = release_0_5
     await cluster.start()
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         client.write("old", b"content")

@@ -11,6 +11,7 @@ from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
 from fileserver.model.files import File, with_flags
 from fileserver.model.users import Author
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
 
@@ -74,7 +75,7 @@ STEPS = st.lists(BATCHES | st.builds(Step, st.integers(1, 2), st.integers(0, SEC
 
 
 @settings(max_examples=300)
-@given(STEPS, st.booleans(), st.sampled_from([3, 4]))
+@given(STEPS, st.booleans(), st.integers(PREVIOUS_VERSION, SUPPORTED_VERSION))
 def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bool, cluster_version: int) -> None:
     model, store = FilesModel(), Store()
     store.upgrade(cluster_version)

@@ -11,7 +11,6 @@ from typing import Final
 import click
 
 from fileserver.cli.common import ended_as_by_interrupt, warn
-from fileserver.cli.fs_commands.admin.delegation import valid_everywhere
 from fileserver.cli.fs_commands.admin.top_table import screen_of
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -52,7 +51,6 @@ def top(
     is_live = is_terminal(sys.stdout) and not (once or as_json)
     repeats = not once and (is_live or interval is not None)
     cluster.act_as_admin()
-    # A signal ends the block instead of the process, so that a temporary admin is removed.
     with suppress(KeyboardInterrupt), ended_as_by_interrupt(), cluster.connected() as client, ExitStack() as stack:
         members = _members(cluster, client, stack)
         while True:
@@ -78,11 +76,8 @@ def top(
 
 def _members(cluster: ClusterAccess, client: Client, stack: ExitStack) -> Members:
     """Return connections that stay open, so that each refresh needn't sign in again."""
-    status, auth = ServerStatus.parse(client.status()), cluster.act_as_admin()
-    if status.servers and status.leader:
-        with suppress(ClientError):  # If the cluster refuses changes, the operator still sees the local server.
-            auth = stack.enter_context(valid_everywhere(cluster, client))
-    asker = cluster.client_with(auth, *status.addresses.values())
+    status = ServerStatus.parse(client.status())
+    asker = cluster.client_with(cluster.auth(), *status.addresses.values())
     for each in (client, asker):
         with suppress(ClientError):  # Servers hide connections that have asked for top.
             run(each.session.call(Top(), ANSWER_SECONDS))

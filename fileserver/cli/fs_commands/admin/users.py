@@ -23,7 +23,6 @@ from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.access.users import User
 from fileserver.client.arguments import encode_client, encode_prefix
-from fileserver.client.errors import UnsupportedError
 from fileserver.client.session import expect, run
 from fileserver.host.process.programs import as_typed
 from fileserver.model.answers import Status
@@ -132,11 +131,7 @@ def _list_users(client: Client, as_json: bool) -> None:
     found, public = client.users.list(), list[tuple[str, bytes]]()
     with suppress(DeniedError):  # A user without any permission can still list itself.
         public += client.users.public()
-    try:
-        secrets: dict[str, Any] = {**expect(Status, run(client.session.call(ListSecrets()))).values}
-    except UnsupportedError:
-        secrets = {}
-        warn("warning: the users' secrets aren't listed, because this server runs an older release")
+    secrets: dict[str, Any] = {**expect(Status, run(client.session.call(ListSecrets()))).values}
     if is_terminal(sys.stdout) and not found:
         click.echo("there are no users: everybody may do everything", err=True)
     if as_json:

@@ -21,7 +21,8 @@ from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, annou
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, GoneError, NoSuchFileError
-from fileserver.client.history.mount_locks import is_upgraded, refuse_locked
+from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.history.past import Located, is_folder_name, locate
 from fileserver.client.history.reverting import revert_version
 from fileserver.client.selection.choosing import Selection, select, select_file
@@ -132,8 +133,9 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
 
 def _revert_file(client: Client, name: bytes, at: int, *, respects_locks: bool) -> None:
     if respects_locks:
+        run(require_upgraded(client.session))
         run(refuse_locked(client.session, [name]))
-    conditions = [CheckUnlocked(name)] if respects_locks and run(is_upgraded(client.session)) else []
+    conditions = [CheckUnlocked(name)] if respects_locks else []
     try:
         undo = _undo("revert", name, "--version", str(client.stat(name).version))
     except NoSuchFileError:

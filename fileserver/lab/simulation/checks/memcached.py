@@ -128,7 +128,7 @@ def check_reply(model: FilesModel, command: Command, known_index: int, lines: li
         for state in (*states, *(step.before for step in steps))  # Some states last for only a part of an entry.
         if command.expected(state, 0) == (lines, None)
     ]
-    for index, clock_us, before, after, _, outcome, _ in steps:
+    for index, clock_us, before, after, _, outcome in steps:
         item = Item(after.version != before.version, after.content, after.flags, after.deadline_us)
         if command.expected(before, clock_us) == (lines, item) or _is_over_quota(outcome, lines):
             indexes.append(index)

@@ -57,7 +57,7 @@ from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
-from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION, VERSION_5
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 from fileserver.store.formats.batches import decode_batch
 
@@ -89,8 +89,6 @@ class Step(NamedTuple):
     after: FileState
     proposal: Proposal
     outcome: Outcome
-    spares_locks: bool
-    """Whether the cluster version promised that reverts and lifecycle rules leave locks alone."""
 
 
 @attrs.frozen(slots=True)
@@ -288,19 +286,7 @@ class FilesModel:
         written_us = file.modified_us or self.first_date_us
         if any(it.days and it.expiry_us(written_us) <= self._date_us for it in rules):
             raise Violation(f"a wrong clock has made {name!r} old enough for a lifecycle rule")
-        return not self._is_spared(file) and any(0 < it.date_us <= self._date_us for it in rules)
-
-    @property
-    def _spares_locks(self) -> bool:
-        return self.cluster_version >= VERSION_5
-
-    @property
-    def can_revoke(self) -> bool:
-        """Whether the cluster knows `RevokeSecrets`."""
-        return self.cluster_version >= VERSION_5
-
-    def _is_spared(self, file: FileState) -> bool:
-        return file.is_held_lock and self._spares_locks
+        return not file.is_held_lock and any(0 < it.date_us <= self._date_us for it in rules)
 
     def _note_moment(self, index: int) -> None:
         last = self._moments[-1]
@@ -361,7 +347,7 @@ class FilesModel:
         for name in {*map(name_in, proposal.commands), *self._undo}:
             after = self.past.get(name, [NEVER_WAS])[-1]
             _, before = self._undo.get(name, (0, after))
-            self.steps[name].append(Step(index, self.clock_us, before, after, proposal, outcome, self._spares_locks))
+            self.steps[name].append(Step(index, self.clock_us, before, after, proposal, outcome))
         self.causes |= {it: self.steps[self.changes[it].name][-1] for it in range(version + 1, self.version + 1)}
         self._client = b""
         return Applied(index, proposal, outcome, client, is_repetition=known is not None)
@@ -642,7 +628,7 @@ class FilesModel:
             return self.leases.set_lease(command, user, self.clock_us, self.version) or self.version
         if isinstance(command, c.ResumeLease):
             versions = {it.identity: it.version for it in self.present().values()}
-            for name, it in self.present().items() if self.cluster_version >= VERSION_5 else ():
+            for name, it in self.present().items():
                 versions[it.identity] = max(it.version, self.past.get(name + b"-wal", [it])[-1].version)
             return self.leases.resume(command, user, self.clock_us, self.version, versions) or self.version
         return self.leases.set_locks(command, user, exists=bool(self._locked_file(command))) or self.version
@@ -840,9 +826,9 @@ class FilesModel:
             if then is None or LOCK_MARK in then.attributes:
                 if now.version and not now.is_held_lock and not (then and then.is_like(now)):
                     changed[name] = None
-            elif not (now.version and then.is_like(now)) and not self._is_spared(now):
+            elif not (now.version and then.is_like(now)) and not now.is_held_lock:
                 changed[name] = then
-        for name in changed if self.cluster_version >= VERSION_5 else ():
+        for name in changed:
             if error := self._in_use(name):
                 return error
         for name, then in changed.items():

@@ -180,7 +180,7 @@ class MountChecker:
             if not change.left.version:
                 del self._files[change.name]
             cause = self._model.causes.get(version)
-            if cause and isinstance(cause.proposal.commands[0], RevertAll) and cause.spares_locks:
+            if cause and isinstance(cause.proposal.commands[0], RevertAll):
                 self._check_unlocked(self._by_identity.get(cause.before.identity))
             if self._timeline.is_between_transactions:
                 is_own = cause is not None and self._consistency.is_of_mount(cause.proposal)

@@ -174,7 +174,7 @@ class Operator(ConnectedClient):
 
     def _new_token(self, user: bytes) -> bytes:
         """Replace a token, often with an overlap, or revoke old ones. A new salt makes the same token another one."""
-        if self._number % 7 == 0 and self._environment.consistency.model.can_revoke:
+        if self._number % 7 == 0:
             return b"revoke-secrets %b\r\n" % (user if self._number % 2 else b"*")
         if self._number % 2:
             return _set(b"change-user", user, _TOKEN_SETTING)

@@ -287,13 +287,6 @@ def test_the_audit_log_has_what_can_destroy_versions(root: Client, events: list[
     assert recorded == [("rule set", "conf/b/"), ("lifecycle set", "conf/"), ("versions removed", "conf/b/c")]
 
 
-def test_before_the_upgrade_the_proposing_server_records_changes(events: list[tuple[str, dict[str, str]]]) -> None:
-    client = Client(Server(cluster_version=4, audit_log=lambda *event: events.append(event)))
-    assert ask(client, user(b"add-user", b"root", b"admin")) == OK
-    ((event, details),) = events
-    assert (event, details["name"], details["settings"]) == ("user set", "root", "admin ")
-
-
 def test_only_successful_changes_are_recorded_and_only_once(anna: Client, root: Client, events: list) -> None:
     events.clear()
     assert ask(anna, b"remove-user root") == DENIED

@@ -1,0 +1,27 @@
+"""Refuses clusters that are too old for reverts, restores and copies, before those change anything."""
+
+from __future__ import annotations
+
+from fileserver.client.errors import NotAppliedError, UnsupportedError
+from fileserver.client.history.past import AnySession
+from fileserver.client.session import status_in
+from fileserver.model.queries import GetStatus, ListFiles
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
+
+
+async def require_upgraded(session: AnySession) -> None:
+    """Raise UnsupportedError if the cluster version is below those in which this release serves."""
+    before = status_in(await session.call(GetStatus()))
+    if before.cluster_version >= PREVIOUS_VERSION:
+        return
+    # A server that has just started reports an outdated version. A read waits until it has caught up.
+    await session.call(ListFiles(b"", b"", 1))
+    status = status_in(await session.call(GetStatus()))
+    if status.cluster_version >= PREVIOUS_VERSION:
+        return
+    if status.id != before.id or status.leader is None:
+        raise NotAppliedError(f"server {status.id} is still catching up with its cluster")
+    raise UnsupportedError(
+        f"this needs cluster version {PREVIOUS_VERSION}, and the cluster uses {status.cluster_version}: "
+        f"start all of its servers with release {FIRST_RELEASES[PREVIOUS_VERSION]} or later"
+    )
