@@ -220,7 +220,8 @@ def _upgrade(status: ServerStatus, _server: str) -> _Found:
     if old := [server_id for server_id, version in supported.items() if version and version < newest]:
         message = f"the upgrade is unfinished: an older release runs on {named(old)}"
         advice = "Install the new release there, and restart one server at a time."
-        if RELEASED_VERSION < newest <= SUPPORTED_VERSION:
+        oldest = min(filter(None, supported.values()))
+        if oldest == RELEASED_VERSION and newest <= SUPPORTED_VERSION:
             ahead = [server_id for server_id, version in supported.items() if version == newest]
             advice = (
                 f"Cluster version {newest} is unreleased in this build, and enabled only on {named(ahead)}. "
