@@ -18,7 +18,6 @@ from typing import Final
 
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
-from fileserver.host.process.unreleased import opt_in_by_default
 
 PROGRAMS: Final = {
     "start_cluster": "Start a cluster on this machine.",
@@ -63,10 +62,7 @@ def run(name: str, typed_name: str) -> None:
     # Background jobs of scripts are started with SIGINT ignored, and it must stay ignored.
     if at_interrupt is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    package = "fileserver.cli"
-    if name in LAB:
-        package = "fileserver.lab.cli"
-        opt_in_by_default()  # The lab's clusters are temporary.
+    package = "fileserver.lab.cli" if name in LAB else "fileserver.cli"
     # Modules aren't garbage. Searching them anyway would take a quarter of the time to load them, and as long at exit.
     gc.disable()
     program = import_module(f"{package}.{name}")

@@ -145,10 +145,10 @@ class Node:
         if self._required_version != FIRST_VERSION:
             transport.require_version(self._required_version)
         self._version = FIRST_VERSION
+        """The cluster version that transport and storage have been told of."""
         self._take_over_term = 0
         self._take_over_at_us = 0
         """When to replace the leader of that term if it still holds the cluster version back."""
-        """The cluster version that transport and storage have been told of."""
         members = self.replica.members or options.configuration
         self.raft: Final = Raft(
             options.server_id, members, options.raft, generator, _restored(recovered), self._now_us()

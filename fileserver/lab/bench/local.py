@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from fileserver.config import DEFAULT_CLUSTER_NAME, Address, ClusterConfig, ConfigError
+from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare
 from fileserver.local_cluster.launcher import READY_SECONDS, LocalCluster, NotReady, reserve_address, reserve_server
 from fileserver.local_cluster.processes import POLL_SECONDS
@@ -62,7 +63,11 @@ def written_bytes(pid: int) -> int:
 
 @contextmanager
 def temporary_directory(place: Path | None = None) -> Iterator[Path]:
-    """Make a directory for a ``with`` block, by default on a disk: if ``/tmp`` is in memory, flushes cost nothing."""
+    """Make a directory for a ``with`` block, by default on a disk: if ``/tmp`` is in memory, flushes cost nothing.
+
+    The data in it is disposable, so servers that this process starts from now on use the open cluster version.
+    """
+    opt_in_by_default()
     if place is None and "TMPDIR" not in os.environ and os.access(_ON_A_DISK, os.W_OK):
         place = _ON_A_DISK
     with tempfile.TemporaryDirectory(prefix="quintet-bench-", dir=place) as name:

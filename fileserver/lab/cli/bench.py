@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import click
@@ -248,9 +248,11 @@ def check_sample(sample: Path | None) -> None:
 
 def measure_own_cluster(load: Load, nodes: int, directory: Path | None) -> tuple[Load, Outcome]:
     """Measure a cluster that runs only for this; return the load with its addresses, and the outcome."""
-    with temporary_directory() as temporary:
+    with ExitStack() as stack:
+        if directory is None:
+            directory = stack.enter_context(temporary_directory()) / "data"
         tell(f"starting {nodes} servers")
-        with local_servers(nodes, directory or temporary / "data") as cluster:
+        with local_servers(nodes, directory) as cluster:
             load = load.at(cluster.addresses)
             return load, measure(load, cluster.pids)
 

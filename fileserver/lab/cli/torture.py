@@ -23,6 +23,7 @@ from rich.table import Table
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, ProgramGroup, check_directory, explain, fail
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed, module_command
+from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.lab.torture.clients import Record
 from fileserver.lab.torture.databases import torture_databases
 from fileserver.lab.torture.environment import make_environment
@@ -123,6 +124,7 @@ def main(
     If the system allows it, which usually takes root, all this happens in separate network, mount and process
     namespaces, so that nothing is left behind. Otherwise there are proxies between the servers, and no full disks.
     """
+    opt_in_by_default()
     if context.invoked_subcommand is not None:
         return
     if stretch and rate < rate_min:

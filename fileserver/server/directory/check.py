@@ -6,6 +6,7 @@ from pathlib import Path
 
 import attrs
 
+from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.directory import last_state
@@ -81,7 +82,14 @@ def check(directory: Path) -> DirectoryContents | None:
         stretches = () if is_stale else log.stretches_from(1 if snapshot is None else snapshot.index + 1)
         in_log: set[BlobId] = set()
         expected = last_state.read(directory)
-        files, replica = replay(store, snapshot, stretches, lambda blob: in_log.add(blob.id), expected=expected)
+        files, replica = replay(
+            store,
+            snapshot,
+            stretches,
+            lambda blob: in_log.add(blob.id),
+            expected=expected,
+            supported_version=enabled_version(),
+        )
         damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files, in_log)
     finally:
         if lock is not None:

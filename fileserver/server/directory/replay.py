@@ -25,6 +25,7 @@ def replay(
     *,
     expected: LastState | None = None,
     history_bytes: int = HISTORY_BYTES_DEFAULT,
+    supported_version: int = SUPPORTED.number,
 ) -> tuple[Store, Replica]:
     """Apply all entries, also those at the end that may not be committed.
 
@@ -41,7 +42,7 @@ def replay(
 
     store = Store(History(history_bytes))
     store.sealer.table.on_sealed = evict
-    replica = Replica(StoreMachine(store), SUPPORTED.number)
+    replica = Replica(StoreMachine(store), supported_version)
     try:
         if snapshot is not None:
             load_at_start(replica, snapshots, snapshot)

@@ -107,6 +107,14 @@ async def test_unreleased_data_opens_only_with_the_opt_in(make_cluster):
         cluster.launch(1)
         assert await cluster.exit_status(1) == 2
         assert "needs QUINTET_UNRELEASED=1" in cluster.log(1)
+        assert "needs QUINTET_UNRELEASED=1" in run_program("fileserver", "check", cluster.place(1)).stdout
+        assert run_program("fileserver", "recover", "--yes", cluster.place(1)).returncode == 2
         cluster.variables = OPT_IN
         await cluster.start(1)
         assert client.read("a").content == b"1"
+
+
+def test_a_benchmark_does_not_opt_in_for_a_directory_that_stays(tmp_path):
+    measured = run_program("bench", "--nodes", "1", "--warm", "0", "--secs", "0.1", "--dir", tmp_path / "data")
+    checked = run_program("fileserver", "check", tmp_path / "data" / "server-1")
+    assert "intact" in checked.stdout, measured.stderr

@@ -124,6 +124,7 @@ class MemcachedConversation(Conversation[Call]):
 
     def _begin_changes(self, first: ChangeCall, budget: int, *, is_counted: bool) -> None:
         service, calls, proposals = self._service, self.input.requests, [*first.proposals]
+        # Unlike the line protocol, memcached uses none of the service's `recent_commands`.
         is_restricted = service.is_restricted or self.input.follows_timeout
         if type(proposals[0].commands[0]) is Flush and not self._allow_flush:
             self._reject(first, _FLUSH_REFUSED)
