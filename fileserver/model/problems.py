@@ -223,9 +223,10 @@ def _upgrade(status: ServerStatus, _server: str) -> _Found:
         oldest = min(filter(None, supported.values()))
         if oldest == RELEASED_VERSION and newest <= SUPPORTED_VERSION:
             ahead = [server_id for server_id, version in supported.items() if version == newest]
+            message = f"cluster version {newest} is enabled on {named(ahead)}, but not on {named(old)}"
             advice = (
-                f"Cluster version {newest} is unreleased in this build, and enabled only on {named(ahead)}. "
-                f"Unset {UNRELEASED_VARIABLE} there, or run the same build with the same setting everywhere."
+                f"That version is unreleased in this build. Unset {UNRELEASED_VARIABLE}, "
+                "or run the same build with the same setting everywhere."
             )
         yield "upgrade_unfinished", message, advice
     # A restarted server has the cluster version of its snapshot until a leader tells it what is committed.

@@ -18,6 +18,8 @@ from fileserver.build import build_id
 from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
 from fileserver.host.ports.binding import listen
 from fileserver.host.process.shutdown import stop_in_order
+from fileserver.host.process.unreleased import enabled_version
+from fileserver.model.versions import RELEASED_VERSION, UNRELEASED_VARIABLE
 from fileserver.server.directory import identity, last_state, stop_reason
 from fileserver.server.directory.operator_token import write_operator_token
 from fileserver.server.directory.quarantine import Replaced
@@ -74,6 +76,9 @@ async def serve(
             await member.start(nursery, stop_requested)
             await ports.start(nursery)
             _log.info("recovered", extra={"seconds": round(trio.current_time() - started_at, 3), "files": store.files})
+            if enabled_version() > RELEASED_VERSION:
+                why = f"{UNRELEASED_VARIABLE} is set, so later builds may be unable to open this data"
+                _log.warning("unreleased formats are enabled", extra={"why": why})
             task_status.started(stopped_by_client.is_set)
             if not os.environ.get(SILENCE):
                 nursery.start_soon(_warn_if_exposed, member, listening)

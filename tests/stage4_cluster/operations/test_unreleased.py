@@ -103,6 +103,7 @@ async def test_unreleased_data_opens_only_with_the_opt_in(make_cluster):
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         client.write("a", b"1")
         await cluster.stop(1)
+        assert "unreleased formats are enabled" in cluster.log(1)
         cluster.variables = {}
         cluster.launch(1)
         assert await cluster.exit_status(1) == 2
