@@ -177,7 +177,8 @@ def group_up_to(bytes_max: int, pieces: Iterable[bytes]) -> Iterator[list[bytes]
     for piece in pieces:
         if len(piece) > room:
             yield group
-            group, room = [], bytes_max
+            group = []
+            room = bytes_max
         group.append(piece)
         room -= len(piece)
     yield group

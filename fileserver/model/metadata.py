@@ -68,7 +68,8 @@ def after_overwrite(name: bytes, old: Attributes, new: Attributes) -> Attributes
     A link, pipe or device loses its mode, and so becomes a regular file. The store applies this rule, so any change to
     the result needs a cluster version.
     """
-    values, lasting = dict(old), owner_in(old)
+    values = dict(old)
+    lasting = owner_in(old)
     mode = exact_mode_in(values) or mode_in(values, is_folder=name.endswith(b"/")) or 0
     if mode & ~0o7777 in (stat.S_IFREG, stat.S_IFDIR):
         lasting += ((MODE_ATTRIBUTE, values[MODE_ATTRIBUTE]),)
@@ -113,7 +114,8 @@ def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | 
     """
     if not _is_number(text := attributes.get(MODE_ATTRIBUTE, "")):
         return None
-    octal, decimal = (int(text, 8) if max(text) < "8" else None), int(text)
+    octal = int(text, 8) if max(text) < "8" else None
+    decimal = int(text)
     kinds = (stat.S_IFDIR,) if is_folder else (stat.S_IFREG, stat.S_IFLNK)
     kept = DIRECTORY_PERMISSIONS if is_folder else PERMISSIONS
     for mode in (octal, decimal):

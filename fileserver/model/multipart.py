@@ -61,9 +61,11 @@ class MultipartUpload(NamedTuple):
 
     def with_part(self, number: int, part: UploadedPart) -> MultipartUpload:
         """Return the upload with a part added or replaced."""
-        size, pieces = self.size + part.size, self.pieces + len(pieces_of(part.content))
+        size = self.size + part.size
+        pieces = self.pieces + len(pieces_of(part.content))
         if (old := self.parts.get(number)) is not None:
-            size, pieces = size - old.size, pieces - len(pieces_of(old.content))
+            size = size - old.size
+            pieces = pieces - len(pieces_of(old.content))
         return self._replace(revision=part.revision, size=size, parts={**self.parts, number: part}, pieces=pieces)
 
 

@@ -142,7 +142,8 @@ def _serving(status: ServerStatus, server: str) -> _Found:
 
 
 def _room(status: ServerStatus, server: str) -> _Found:
-    free_bytes, size_bytes = status.disk.free_bytes or 0, status.disk.size_bytes
+    free_bytes = status.disk.free_bytes or 0
+    size_bytes = status.disk.size_bytes
     if status.read_only:
         advice = "Reads and deletes still work. Make room on the full disks, and changes resume by themselves."
         yield "read_only", "the cluster refuses changes, because disks are full", advice
@@ -187,7 +188,8 @@ def _certificates(status: ServerStatus, server: str) -> _Found:
             message = f"{server} refuses its changed certificate files {ports}: {each['refused']}"
             advice = "Correct the files before the next restart. Until then, the server uses the old ones."
             yield "certificate_refused", message, advice
-        left, lifetime = each["seconds_left"], each["lifetime_seconds"]
+        left = each["seconds_left"]
+        lifetime = each["lifetime_seconds"]
         certificate = f"a certificate of {server} or of its authority {ports}"
         if left > lifetime:
             message = f"{certificate} is only valid in {roughly(left - lifetime)}"

@@ -72,7 +72,8 @@ class RuleSet:
         rules = []
         gaps: dict[bytes, list[tuple[Name, Gap]]] = {b"gap": [], b"gaps": []}
         lifecycles: dict[Name, list[LifecycleRule]] = {}
-        buckets, restored_us = {}, {}
+        buckets = {}
+        restored_us = {}
         for line in filter(None, text.split(b"\n")):
             word, _, rest = line.partition(b" ")
             if word == b"keep":

@@ -93,7 +93,11 @@ class ClusterSettings:
     def parse(cls, text: bytes) -> ClusterSettings:
         """Read what `encode` returned. Raises ValueError."""
         users: dict[Name, list[bytes]] = {}
-        quotas, rules, rows, keys, dates = [], [], 0, {}, {}
+        quotas = []
+        rules = []
+        rows = 0
+        keys = {}
+        dates = {}
         old_secrets: dict[Name, list[OldSecret]] = {}
         for line in text.splitlines():
             word, name, *value = line.split(b" ", 2)

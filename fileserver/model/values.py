@@ -87,7 +87,8 @@ class _Pending:
         self._complete: Final = complete
 
     def __set_name__(self, owner: type, name: str) -> None:
-        self._owner, self._name = owner, name
+        self._owner = owner
+        self._name = name
 
     def __get__(self, instance: object, owner: type) -> object:
         self._complete()

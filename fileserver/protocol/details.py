@@ -153,7 +153,8 @@ def _entry_in(values: Any) -> tuple[Name, File]:
 
 def encode_version(version: Version, clock_us: int) -> bytes:
     """Return a version as `encode_entry` does, with more keys. Those that would be false or unknown are left out."""
-    entry, kind = encode_entry(version.name, version.file, clock_us), version.kind
+    entry = encode_entry(version.name, version.file, clock_us)
+    kind = version.kind
     if kind is VersionKind.FOLDER:
         return entry
     optional = {

@@ -54,7 +54,9 @@ def encode_request(request: Request) -> list[bytes]:
 
 def encode_put(write: Write, once: RequestId | None) -> list[bytes] | None:
     """Return a small put (`model.s3.puts`) as one request; None if it has to be sent as a transaction."""
-    name, content, attributes = write.name, bytes_of(write.content), write.attributes
+    name = write.name
+    content = bytes_of(write.content)
+    attributes = write.attributes
     if write.exptime or flags_of(attributes) or not _is_word(name) or (once is not None and not _is_word(once.client)):
         return None
     encoded = encode_attributes(attributes)
@@ -83,7 +85,8 @@ def encode_line(proposal: Proposal, content_bytes: int) -> bytes:
 def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:
     if not (type(write) is Write or (type(write) is ImportFile and once is None)):
         return None
-    name, content = write.name, write.content
+    name = write.name
+    content = write.content
     if write.exptime or write.attributes or type(content) is not bytes or len(content) > _JOINED_BYTES_MAX:
         return None
     if not _is_plain(name) or (once is not None and not _is_plain(once.client)):
@@ -151,7 +154,8 @@ def _line(syntax: Syntax, request: Any, once: RequestId | None, content_bytes: i
         raise ValueError(f"a field of {syntax.word.decode()} is empty, or contains white space or the byte FF")
     modified_us = getattr(request, "modified_us", 0)
     if len(attributes) > bool(flags) or modified_us or not getattr(request, "keeps_attributes", True):
-        encoded, date = encode_attributes(attributes, is_request=True), b" %d" % modified_us if modified_us else b""
+        encoded = encode_attributes(attributes, is_request=True)
+        date = b" %d" % modified_us if modified_us else b""
         if type(request) in (ImportFile, ImportVersion) and (origin := unfold_origin(attributes)[1]):
             date = b" %d %b" % (modified_us, ORIGIN.encode(origin))
         return b"attributes %d%b\r\n%b\r\n%b\r\n" % (len(encoded), date, encoded, line)

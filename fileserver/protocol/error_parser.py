@@ -71,10 +71,8 @@ def parse_error(line: bytes) -> Error | AbortedAt | None:
         text, name = _split_name((match["text"] or b"").decode("utf-8", "replace"))
         error = _explained(match["word"], match["seconds"], text)
     else:
-        error, name = (
-            errors.WrongVersion(int(match["current"])) if match["current"] else errors.NOT_FOUND,
-            match["name"],
-        )
+        error = errors.WrongVersion(int(match["current"])) if match["current"] else errors.NOT_FOUND
+        name = match["name"]
     return AbortedAt(error, name) if name else error
 
 

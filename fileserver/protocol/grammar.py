@@ -144,7 +144,8 @@ class Syntax:
         if not words[at].isdigit():
             why = "numbytes is not a whole number, or the name contains a space"
             raise self._misuse(why, prefix, is_end_unknown=True)
-        size_bytes, bytes_max = whole_number(words[at]), self._content_bytes_max or max_file_bytes
+        size_bytes = whole_number(words[at])
+        bytes_max = self._content_bytes_max or max_file_bytes
         if size_bytes > bytes_max + self._extra_bytes:
             raise LineError(Reason.CONTENT_TOO_LARGE.text(bytes_max), is_end_unknown=True)
         return size_bytes

@@ -73,7 +73,8 @@ class InputBuffer(ABC):
     def feed(self, data: bytes) -> None:
         """Take more bytes."""
         if self._sink is not None and self._missing_bytes:
-            content, data = data[: self._missing_bytes], data[self._missing_bytes :]
+            content = data[: self._missing_bytes]
+            data = data[self._missing_bytes :]
             self._missing_bytes -= len(content)
             self._last_byte = content[-1:] or self._last_byte
             self._sink(content)
@@ -82,8 +83,12 @@ class InputBuffer(ABC):
 
     def divert(self, sink: Callable[[bytes], None]) -> None:
         """Pass the large content that is being read to ``sink``, as it arrives. Its request will have empty content."""
-        pieces, self._pieces, self._sink = self._pieces, [], sink
-        data, self._data, self._position = self._data[self._position :], b"", 0
+        pieces = self._pieces
+        self._pieces = []
+        self._sink = sink
+        data = self._data[self._position :]
+        self._data = b""
+        self._position = 0
         for piece in pieces:
             sink(piece)
         self.feed(data)
@@ -91,8 +96,11 @@ class InputBuffer(ABC):
     def close(self) -> None:
         """Drop everything that has been fed, and ignore what follows."""
         self._stopped = True
-        self._data, self._position = b"", 0
-        self._pieces, self._content_bytes, self._sink = [], 0, None
+        self._data = b""
+        self._position = 0
+        self._pieces = []
+        self._content_bytes = 0
+        self._sink = None
 
     def _line_end_after_content(self) -> bytes | None:
         """Read the content piece by piece, so that no step copies much.
@@ -121,6 +129,10 @@ class InputBuffer(ABC):
     def _take_content(self, line_end: bytes) -> Content:
         """Return the content that has been read, and go on after its line end."""
         self._position += len(line_end)
-        self._content_bytes, self._is_discarding, self._sink, self._last_byte = 0, False, None, b""
-        pieces, self._pieces = self._pieces, []
+        self._content_bytes = 0
+        self._is_discarding = False
+        self._sink = None
+        self._last_byte = b""
+        pieces = self._pieces
+        self._pieces = []
         return content_of(pieces)

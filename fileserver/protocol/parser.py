@@ -122,7 +122,8 @@ class RequestParser(InputBuffer):
     def next_requests(self, count_max: int) -> list[Request]:
         """Return the next requests that have arrived completely, at most ``count_max``."""
         requests: list[Request] = []
-        data, position = self._data, 0
+        data = self._data
+        position = 0
         while position < len(data) and len(requests) < count_max:
             # This shortcut for complete reads and writes saves a tenth of a server's processor time.
             # The shortcut never decides that a request is malformed.
@@ -153,7 +154,9 @@ class RequestParser(InputBuffer):
                 continue
             self._position = position
             request = self._next_request()
-            data, position, self._position = self._data, self._position, 0
+            data = self._data
+            position = self._position
+            self._position = 0
             if request is None:
                 break
             if isinstance(request, SetDetails):
@@ -184,7 +187,8 @@ class RequestParser(InputBuffer):
     def _next_request(self) -> Request | SetDetails | None:
         if self._syntax is not None:
             return self._continue_content(self._syntax)
-        data, start = self._data, self._position
+        data = self._data
+        start = self._position
         line_end = data.find(b"\n", start, start + _LINE_BYTES_SEARCHED)
         line = data[start:line_end] if line_end >= 0 else None
         if line is None or self._line or ESCAPE in line:
@@ -259,8 +263,11 @@ class RequestParser(InputBuffer):
         if not line_end or (line_end == b"\n" and self._has_counted_cr()):
             return self._stop(self._why_no_line_end())
         content = self._take_content(line_end)
-        fault, self._fault = self._fault, ""
-        values, self._values, self._syntax = self._values, {}, None
+        fault = self._fault
+        self._fault = ""
+        values = self._values
+        self._values = {}
+        self._syntax = None
         if fault and syntax.kind is SetDetails:  # The change that follows must not be made without them.
             return self._stop(fault)
         return BadRequest(fault, False) if fault else syntax.build(values, content)

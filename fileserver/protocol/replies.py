@@ -124,7 +124,8 @@ def encode_contents(answer: Contents) -> bytes | Sequence[Piece]:
 
 
 def _encode_excerpt(answer: Excerpt) -> bytes | Sequence[Piece]:
-    file, content = answer.file, answer.content
+    file = answer.file
+    content = answer.content
     details = _details(file) if answer.with_details else b""
     if answer.with_flags:
         details = b" =%d%b" % (flags_of(file.attributes), details)

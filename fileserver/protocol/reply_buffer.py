@@ -47,7 +47,8 @@ class ReplyBuffer:
     def feed(self, data: bytes) -> None:
         """Take more bytes."""
         if not self.unread_bytes:
-            self._data, self._position = data, 0
+            self._data = data
+            self._position = 0
         elif data:
             self._later.append(data)
         self.unread_bytes += len(data)
@@ -59,7 +60,8 @@ class ReplyBuffer:
                 raise MalformedReplyError(f"the line of a reply is longer than {LINE_BYTES_MAX} bytes")
             if not self._later:
                 return None
-            self._data, self._position = self._data[self._position :] + self._later.popleft(), 0
+            self._data = self._data[self._position :] + self._later.popleft()
+            self._position = 0
         line = self._data[self._position : end].removesuffix(b"\r")
         self.unread_bytes -= end + 1 - self._position
         self._position = end + 1
@@ -74,7 +76,8 @@ class ReplyBuffer:
         """
         data = self._data
         if match := line.match(data, self._position):
-            groups, start = match.groups(b""), match.end()
+            groups = match.groups(b"")
+            start = match.end()
             end = start + int(groups[1])
             if data[end : end + 2] == b"\r\n" and end - start <= PIECE_BYTES:
                 self.unread_bytes -= end + 2 - self._position
@@ -85,7 +88,8 @@ class ReplyBuffer:
     def piece(self, bytes_max: int) -> bytes:
         """Read up to this many bytes, or to the end of a chunk."""
         if self._position == len(self._data) and self._later:
-            self._data, self._position = self._later.popleft(), 0
+            self._data = self._later.popleft()
+            self._position = 0
         piece = self._data[self._position : self._position + bytes_max]
         self._position += len(piece)
         self.unread_bytes -= len(piece)

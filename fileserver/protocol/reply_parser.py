@@ -158,7 +158,8 @@ def _with_content(buffer: ReplyBuffer, form: _Form, fields: tuple[bytes, ...]) -
 
 
 def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], answers.StreamItem], line: bytes) -> _Steps[End]:
-    left_bytes, rest = int(_SIZED.fields(line)[0]), b""
+    left_bytes = int(_SIZED.fields(line)[0])
+    rest = b""
     line_bytes_max = LINE_BYTES_MAX + (BUCKET_SETTINGS_BYTES_MAX if line.startswith(b"RULES") else 0)
     while left_bytes:
         piece = buffer.piece(min(left_bytes, PIECE_BYTES))
@@ -331,7 +332,8 @@ def _file_page(lines: bytes) -> FilePage:
 def _logged_event(
     version: bytes, kind: bytes, name: bytes, size: bytes, age: bytes, client: bytes, exptime: bytes = b""
 ) -> Event:
-    deadline_us, clock_us = int(exptime) * MICROSECONDS if exptime else 0, -int(age) * MICROSECONDS
+    deadline_us = int(exptime) * MICROSECONDS if exptime else 0
+    clock_us = -int(age) * MICROSECONDS
     client = b"" if client == NOBODY else client
     return _event((int(version), _KINDS[kind], name, int(size), deadline_us, clock_us, client, None))
 
@@ -384,7 +386,8 @@ def _quotas(_size: bytes, content: bytes) -> answers.Quotas:
 def _upload(
     name: bytes, upload_id: bytes, revision: bytes, size: bytes, exptime: bytes, date: bytes, encoded: bytes
 ) -> MultipartUpload:
-    deadline_us, attributes = int(exptime) * MICROSECONDS, parse_attributes(encoded or b"{}")
+    deadline_us = int(exptime) * MICROSECONDS
+    attributes = parse_attributes(encoded or b"{}")
     return MultipartUpload(name, upload_id, int(revision), int(size), int(date), deadline_us, attributes)
 
 

@@ -96,7 +96,8 @@ class State:
 
     def rule_set(self) -> RuleSet:
         """Return all rules and the settings of all buckets, in an order that is the same on all servers."""
-        buckets, restored_us = dict(sorted(self.buckets.by_prefix.items())), dict(sorted(self.restored_us.items()))
+        buckets = dict(sorted(self.buckets.by_prefix.items()))
+        restored_us = dict(sorted(self.restored_us.items()))
         return attrs.evolve(self.kept.rules.rule_set(), buckets=buckets, restored_us=restored_us)
 
     def load_rules(self, rule_set: RuleSet) -> None:

@@ -120,19 +120,23 @@ class Store(State):
         Return None after a slice of a long batch: call this again with the same arguments, before any other change.
         The results end before the first proposal that is postponed.
         """
-        results, meter = self._early_results, self.meter
+        results = self._early_results
+        meter = self.meter
         if results is not None:
             self._early_results = None
             return results
         work = self._work or self._apply(clock_us, session, payload, may_postpone=True)
         meter.steps, meter.new_bytes = self._charges  # A background job may have charged the meter meanwhile.
-        self._work, self.is_halfway = None, False
+        self._work = None
+        self.is_halfway = False
         try:
             next(work)
         except StopIteration as stop:
             results = stop.value
         else:
-            self._work, self.is_halfway, self._charges = work, True, (meter.steps, meter.new_bytes)
+            self._work = work
+            self.is_halfway = True
+            self._charges = (meter.steps, meter.new_bytes)
         return results
 
     def _finish_batch(self) -> None:
@@ -148,7 +152,8 @@ class Store(State):
                 self.clock_us, batch.date_us, self.date_us, is_doubtful=batch.is_date_doubtful
             )
         elif batch.date_us:
-            self.date_us, self.dated_clock_us = batch.date_us, self.clock_us
+            self.date_us = batch.date_us
+            self.dated_clock_us = self.clock_us
         self.first_date_us = self.first_date_us or batch.date_us
         results = yield from execute_batch(self, session, batch, may_postpone=may_postpone)
         while not self.history.trim(self.clock_us, slots_max=TRIMMED_AT_ONCE):
@@ -278,7 +283,8 @@ class Store(State):
     def skip_versions(self, date_us: int = 0) -> None:
         """Skip the versions that others may have given out, and begin a new history. 0 is an unknown date."""
         self.purges.finish(self.history)
-        before, self.version = self.version, last_skipped_version(self.version, date_us)
+        before = self.version
+        self.version = last_skipped_version(self.version, date_us)
         if self.cluster_version >= VERSION_4:
             self.kept.rules.load(RuleSet(rule_gaps=[skipped_between(before, self.version)]))
         self.history.restart(self.version + 1)
@@ -323,7 +329,8 @@ class Store(State):
 
     def next_deadline_us(self) -> int | None:
         """Return when something next expires or replaced content goes, on the cluster clock; None if never."""
-        deadline_us, trim_us = self.table.next_deadline_us(), self.history.next_trim_us()
+        deadline_us = self.table.next_deadline_us()
+        trim_us = self.history.next_trim_us()
         if self.multipart.entries:
             abandoned_us: int = self.multipart.deadlines[0][0]
             deadline_us = min(abandoned_us, deadline_us or abandoned_us)
@@ -382,7 +389,8 @@ class Store(State):
         return text
 
     def _totals(self) -> str:
-        totals, kept = f"{self.version} {self.clock_us} {self.files} {self.bytes} {self.table.digest:x}", self.kept
+        totals = f"{self.version} {self.clock_us} {self.files} {self.bytes} {self.table.digest:x}"
+        kept = self.kept
         rules = len(kept.rules.by_prefix), len(kept.rules.lifecycles)
         return f"{totals} {rules} {kept.charged_bytes} {kept.digest:x}" if any(rules) else totals
 
@@ -405,7 +413,8 @@ class Store(State):
         Users and rules stay, since a store without users would let everybody in.
         """
         self._finish_batch()
-        self._summary_before_unloading, self.is_unloaded = self._summary(), True
+        self._summary_before_unloading = self._summary()
+        self.is_unloaded = True
         empty = State(History(self.history.limit_bytes, self.history.changes_min))
         empty.history.restart(self.version + 1)
         empty.kept.rules = self.kept.rules
@@ -429,14 +438,17 @@ class Store(State):
 
     def _replace(self, state: State) -> None:
         """Switch to the state of a snapshot. Open views keep the old table, which doesn't change any more."""
-        state.cluster_version, state.checkpoint = self.cluster_version, self.checkpoint
-        state.on_rules_changed, state.on_rights_changed = self.on_rules_changed, self.on_rights_changed
+        state.cluster_version = self.cluster_version
+        state.checkpoint = self.checkpoint
+        state.on_rules_changed = self.on_rules_changed
+        state.on_rights_changed = self.on_rights_changed
         state.amendments = self.amendments
         state.amendments.forget(state.version)
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
         self._summary_before_expiry = self._early_results = self._migration = None
-        self.is_unloaded, self._is_just_restored = False, True
+        self.is_unloaded = False
+        self._is_just_restored = True
         self.upgrade(self.cluster_version)
         self.on_rules_changed()
 

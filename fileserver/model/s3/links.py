@@ -44,7 +44,8 @@ class Endpoint(NamedTuple):
     @property
     def host_header(self) -> str:
         """The ``Host`` that browsers send. It is signed, so its spelling matters."""
-        host, port = self.address.host, self.address.port
+        host = self.address.host
+        port = self.address.port
         spelled = Address(str(ip_of(host) or host.encode("idna").decode()), port)
         return str(spelled).removesuffix(f":{_DEFAULT_PORTS[self.scheme]}")
 
@@ -77,8 +78,10 @@ def link_to(
 
 def location_of(name: Name, attributes: Attributes) -> tuple[str, dict[str, str]]:
     """Return the path and the parameters of a URL at which a browser shows a file, or saves it under its name."""
-    path, stored = path_of(name), dict(attributes)
-    parts, parameters = path.split(b"/"), {}
+    path = path_of(name)
+    stored = dict(attributes)
+    parts = path.split(b"/")
+    parameters = {}
     guessed_type, encoding = guess_type("/" + quote(parts[-1]))
     media_type = with_charset(stored.get("content-type", guessed_type if guessed_type and not encoding else ""))
     if media_type != stored.get("content-type", "") and media_type.isascii():

@@ -45,7 +45,8 @@ def _require_room_for_users(state: State, changes: Changes) -> None:
 def change_user(command: commands.SetUser | commands.RemoveUser, changes: Changes) -> None:
     """Add, change or remove a user. The table checks the permissions."""
     state = _state_for_user(command.name, changes)
-    is_version_5, is_folder_admin = state.cluster_version >= VERSION_5, changes.has_limited_settings
+    is_version_5 = state.cluster_version >= VERSION_5
+    is_folder_admin = changes.has_limited_settings
     if isinstance(command, commands.SetUser):
         text = parameters(command.content)
         state.meter.charge(_STEPS_PER_PERMISSION * text.count(b"\n"))
@@ -65,7 +66,8 @@ def change_user(command: commands.SetUser | commands.RemoveUser, changes: Change
 
 def set_key(command: commands.SetKey | commands.AddKey, changes: Changes) -> None:
     """Set or remove a user's key."""
-    state, key = _state_for_user(command.name, changes), parameters(command.content)
+    state = _state_for_user(command.name, changes)
+    key = parameters(command.content)
     if key:
         _require_room_for_users(state, changes)
     replaces = isinstance(command, commands.SetKey)
@@ -76,7 +78,8 @@ def replace_secret(command: commands.ReplaceSecret, changes: Changes) -> None:
     """Set a token or key, and keep the old one for a while."""
     state = _state_for_user(command.name, changes)
     deadline_us = deadline_after(max(command.keep_seconds, 0), state.clock_us)
-    secret, date_us = parameters(command.content), _date_for_users(state)
+    secret = parameters(command.content)
+    date_us = _date_for_users(state)
     _require_room_for_users(state, changes)
     state.users.replace_secret(changes.rights, command.name, secret, deadline_us, date_us, is_key=command.is_key)
 
@@ -141,7 +144,8 @@ def import_file(command: commands.ImportFile, state: State) -> int:
         if 0 < deadline_us <= state.clock_us and _has_yet_to_be_kept(command, state):
             deadline_us = state.clock_us + 1
         if not 0 < deadline_us <= state.clock_us:
-            content, modified_us = state.sealer.seal(command.content), command.modified_us or state.date_us
+            content = state.sealer.seal(command.content)
+            modified_us = command.modified_us or state.date_us
             file = File(command.version, deadline_us, size_of(content), content, attributes, modified_us, origin)
             state.table.put(command.name, file)
             for expiry in state.history.changes_replacing(command.name, command.version):

@@ -181,7 +181,8 @@ class Changes:
         self, name: Name, content: Content, deadline_us: int, attributes: Attributes, origin: PackedOrigin = ()
     ) -> File:
         """Create or replace a file, and return it. The attributes must be those that came with this content."""
-        old, layout = self.open(name), None
+        old = self.open(name)
+        layout = None
         if type(content) is tuple:
             self.charge(len(content))
             content = self._state.sealer.seal(content)
@@ -242,7 +243,8 @@ class Changes:
 
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Add content to the end of a file, or create it, and return it. Attributes are dropped as by `put`."""
-        old, layout = self.open(name), None
+        old = self.open(name)
+        layout = None
         self.spend(len(pieces_of(old.content)) if old else 0)
         sealer = self._state.sealer
         if old is None or (before := self._layout_for_append(name, old)) is None:
@@ -256,7 +258,8 @@ class Changes:
                 layout = before.appended(content, sealer.seal)
             whole = layout.content
         size = (old.size if old else 0) + size_of(content)
-        attributes, origin = attributes and after_edit(attributes), self._origin_after(old)
+        attributes = attributes and after_edit(attributes)
+        origin = self._origin_after(old)
         new = File(self._version + 1, deadline_us, size, whole, attributes, self._state.date_us, origin)
         self._add(APPEND, name, old, new, layout)
         return new
@@ -271,11 +274,13 @@ class Changes:
         """Put content at an offset of a file, which must exist, and give the file a size. A gap gets zeros."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        before, until = self._layout_of(name, old), offset + size_of(content)
+        before = self._layout_of(name, old)
+        until = offset + size_of(content)
         if len(before.pieces) > PATCHED_PIECES_MAX + old.size // PIECE_BYTES and content:
             raise Refused(OVERLOADED)
         self.spend(len(before.pieces) // _COPIED_PIECES_PER_STEP)
-        start, end = min(offset, old.size), old.size if until >= size else until
+        start = min(offset, old.size)
+        end = old.size if until >= size else until
         # A file that grows in many steps extends its last hole, instead of getting a piece each time.
         hole = len(before.pieces[-1]) if 0 < start < offset and is_hole(before.pieces[-1]) else 0
         inserted = join_all((self._zeros_of(offset - start + hole), content))
@@ -284,7 +289,8 @@ class Changes:
         origin = self._origin_after(old)
         new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us, origin)
         effect = self._add(APPEND if content and offset == old.size else WRITE, name, old, new, after)
-        effect.old_layout, effect.edited = before, (start, end)
+        effect.old_layout = before
+        effect.edited = (start, end)
         return new
 
     def _zeros_of(self, count: int) -> Content:
@@ -338,7 +344,8 @@ class Changes:
 
     def update_version(self, name: Name, version: int, attributes: Attributes) -> None:
         """Change the attributes of a current or kept version, which must exist. This has no place in a transaction."""
-        file, kept = self.open(name), self._state.kept
+        file = self.open(name)
+        kept = self._state.kept
         if file is not None and file.version == version:
             self.update(name, file.deadline_us, attributes)
         else:

@@ -92,9 +92,11 @@ class Commit:
     def _check_quotas(
         self, effects: Sequence[Effect], kept: Sequence[FileChange], upload: UploadChange | None
     ) -> Work[None]:
-        quotas, growth = self._state.table.quotas, []
+        quotas = self._state.table.quotas
+        growth = []
         for effect in effects:
-            old, new = effect.old, effect.new
+            old = effect.old
+            new = effect.new
             size = (new.size if new else 0) - (old.size if old else 0)
             if quotas.counts_unused and (effect.old_layout or effect.new_layout):
                 size += _unused_in(effect.new_layout) - _unused_in(effect.old_layout)
@@ -134,7 +136,10 @@ class Commit:
                 yield
             if effect.kind is None:
                 continue
-            version, old, new, source = effect.version, effect.old, effect.new, effect.source
+            version = effect.version
+            old = effect.old
+            new = effect.new
+            source = effect.source
             change = FileChange(
                 effect.name, old, new, version, *common, effect.kind is APPEND, _unused_in(effect.old_layout)
             )
@@ -153,7 +158,8 @@ class Commit:
                     is_append = earlier.is_append and change.is_append
                     change = earlier._replace(new=new, version=version, is_append=is_append, only_times=False)
             changes[version] = change
-        paused_at, meter = state.meter.steps, state.meter
+        paused_at = state.meter.steps
+        meter = state.meter
         for count, (version, own) in enumerate(edits.items(), 1):
             if not count % meter.slice_files or meter.steps - paused_at >= meter.slice_steps:
                 paused_at = meter.steps
@@ -166,7 +172,8 @@ class Commit:
 
     def _with_renames(self, changes: dict[int, FileChange], renames: dict[int, SharedFile]) -> Work[list[FileChange]]:
         """Mark the changes whose old content is charged under its new name."""
-        state, renamed = self._state, set()
+        state = self._state
+        renamed = set()
         for count, (version, source) in enumerate(renames.items(), 1):
             if not count % state.meter.slice_files:
                 yield
@@ -175,7 +182,9 @@ class Commit:
         return [it._replace(is_renamed=True) if it.old and it.old.version in renamed else it for it in changes.values()]
 
     def _with_undo(self, change: FileChange, edits: list[Effect]) -> FileChange:
-        name, old, kept = change.name, change.old, self._state.kept
+        name = change.name
+        old = change.old
+        kept = self._state.kept
         if old is None or change.is_append or not kept.rules.in_force(name) or not kept.takes_record(name):
             return change
         layout = edits[0].old_layout
@@ -192,7 +201,8 @@ class Commit:
     def apply(self, effects: Sequence[Effect]) -> Work[None]:
         """Change the history and the table, without checking quotas or keeping versions."""
         state = self._state
-        history, table = state.history, state.table
+        history = state.history
+        table = state.table
         if effects[-1].version > state.version + 1:
             history.transactions.add(state.version + 1, effects[-1].version)
         moved: _Moved = {}
@@ -219,8 +229,12 @@ class Commit:
                 state.amendments.add(Amendment(state.version, file.version, file.deadline_us, name))
 
     def _add_to_history(self, effect: Effect, moved: _Moved) -> None:
-        name, old, new, source = effect.name, effect.old, effect.new, effect.source
-        history, clock_us = self._state.history, self._state.clock_us
+        name = effect.name
+        old = effect.old
+        new = effect.new
+        source = effect.source
+        history = self._state.history
+        clock_us = self._state.clock_us
         old_lineage = self._lineage_of(name, old, moved) if moved and old else 0
         new_lineage = self._lineage_of(source.name, source.file, moved) if source and source.is_moved else 0
         if new and effect.kind is APPEND:

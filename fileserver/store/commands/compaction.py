@@ -86,7 +86,9 @@ def _signature(at: int, piece: Piece) -> bytes:
 
 def compact(command: Compact, state: State) -> None:
     """Replace the pieces that haven't changed since the window was read."""
-    name, start, file = command.name, command.start, state.table.get(command.name)
+    name = command.name
+    start = command.start
+    file = state.table.get(command.name)
     if file is None or not 0 <= start < file.size or not command.sources or len(command.sources) % _SOURCE.size:
         return
     if isinstance(file.content, bytes) and state.cluster_version >= VERSION_4:
@@ -98,7 +100,8 @@ def compact(command: Compact, state: State) -> None:
     parts: list[Content] = []
     unchanged_from = start
     for at, piece in old.placed(*old.places(start, end)):
-        low, high = max(at, start), min(at + len(piece), end)
+        low = max(at, start)
+        high = min(at + len(piece), end)
         source_start, source_end, signature = sources[bisect_right(source_starts, low) - 1]
         if not source_start <= low <= high <= source_end or signature != _signature(at, piece):
             parts += slice_of(command.content, unchanged_from - start, low - start), old.slice(low, high)

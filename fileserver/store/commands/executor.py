@@ -74,7 +74,8 @@ def execute_batch(
 ) -> Work[Sequence[Result]]:
     """Execute a batch, and return a result for each proposal up to the first that is postponed."""
     results: list[Result] = []
-    meter, paused_at = state.meter, 0
+    meter = state.meter
+    paused_at = 0
     meter.begin_batch()
     for item in batch:
         if isinstance(item, Proposal):
@@ -111,7 +112,9 @@ def _is_postponed(proposal: Proposal, meter: Meter) -> bool:
 def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
     """Execute a proposal, and return its result."""
     state.meter.begin_proposal()
-    author, once, staged = proposal.author or ANONYMOUS, proposal.once, proposal.staged
+    author = proposal.author or ANONYMOUS
+    once = proposal.once
+    staged = proposal.staged
     filled: tuple[Command, ...] | None = proposal.commands
     if staged is not None:
         filled = _with_content(proposal.commands, staged, state.stagings.take(session, staged.number))
@@ -170,7 +173,9 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
     """Execute all commands or none. Raises Refused if the failure isn't caused by a specific command."""
     if not commands and changes.rights == NO_RIGHTS and state.cluster_version >= EMPTY_TRANSACTIONS_CHECKED_SINCE:
         raise Refused(DENIED)  # Otherwise the author could fill the client table.
-    aborted, meter, paused_at = None, state.meter, 0
+    aborted = None
+    meter = state.meter
+    paused_at = 0
     for position, command in enumerate(commands):
         if meter.steps - paused_at >= meter.slice_steps:
             paused_at = meter.steps

@@ -76,10 +76,13 @@ def edit(command: commands.Patch | commands.Truncate, changes: Changes) -> int:
     """Patch or truncate a file."""
     file = require_version(changes.open(command.name), ANY_VERSION)
     if isinstance(command, commands.Patch):
-        offset, content = command.offset, command.content
+        offset = command.offset
+        content = command.content
         size = max(file.size, offset + size_of(content))
     else:
-        offset, content, size = command.size, b"", command.size
+        offset = command.size
+        content = b""
+        size = command.size
     if offset < 0 or size > max(command.size_max, file.size):
         raise Refused(TOO_LARGE)
     attributes = merged(after_edit(file.attributes), command.attributes)
@@ -98,7 +101,8 @@ def merged(old: Attributes, changes: Attributes) -> Attributes:
 
 def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int:
     """Copy a file, or one of its versions."""
-    name, target = command.name, command.target
+    name = command.name
+    target = command.target
     changes.open(target)
     found = changes.read(name) if isinstance(command, commands.Copy) else changes.read_version(name, command.version)
     file = require_version(found, ANY_VERSION)

@@ -76,7 +76,8 @@ def set_rule(command: commands.SetRule, changes: Changes) -> None:
     """Add, change or end a rule."""
     # A restore sets its rules first, so that files which expire meanwhile are kept.
     state = changes.state_as(Role.OPERATOR if changes.rights.has_all else Role.ADMIN, command.name)
-    rules, limits = state.kept.rules.by_prefix, (command.age_us, command.versions)
+    rules = state.kept.rules.by_prefix
+    limits = (command.age_us, command.versions)
     is_in_range = command.state in _STATES and all(commands.SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
     if not is_in_range or _has_white_space(command.name):
         raise Refused(Invalid(Reason.BAD_RULE))
@@ -101,7 +102,8 @@ def set_rule(command: commands.SetRule, changes: Changes) -> None:
 def set_lifecycle(command: commands.SetLifecycle, changes: Changes) -> None:
     """Replace a bucket's lifecycle rules."""
     state = changes.state_as(Role.ADMIN, command.name)
-    bucket, lifecycles = command.name, state.kept.rules.lifecycles
+    bucket = command.name
+    lifecycles = state.kept.rules.lifecycles
     if not is_bucket(bucket):
         raise Refused(Invalid(Reason.BAD_LIFECYCLE))
     try:
@@ -159,13 +161,15 @@ def _erase(purged: Purged, state: State) -> None:
 def purge(command: commands.Purge, changes: Changes) -> Work[int]:
     """Remove kept versions for good, and return their number."""
     state = changes.state_as(Role.ADMIN, command.name)
-    name, index = command.name, state.kept.index
+    name = command.name
+    index = state.kept.index
     if command.version == commands.ANY_VERSION:
         found = index.rows_with(name, PAST) if command.is_prefix else index.rows_of(name, mask=PAST)
         rows = [*islice(found, PURGED_AT_ONCE)]
         purged = Purged(name, state.version, is_prefix=command.is_prefix)
     else:
-        row, file = state.kept.find(name, command.version), state.table.get(name)
+        row = state.kept.find(name, command.version)
+        file = state.table.get(name)
         if file is not None and file.version == (command.version if row is None else row.version):
             raise Refused(Invalid(Reason.IS_CURRENT))
         # Each server limits its own history, so the result can't depend on whether the history has the version.
@@ -193,8 +197,10 @@ def delete_version(command: commands.DeleteVersion, changes: Changes) -> None:
 
 
 def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
-    name, state = command.name, changes.state_as(Role.ADMIN, command.name)
-    kept, file = state.kept, state.table.get(name)
+    name = command.name
+    state = changes.state_as(Role.ADMIN, command.name)
+    kept = state.kept
+    file = state.table.get(name)
     row = kept.find(name, command.id)
     if row is not None:
         _remove_for_good(row, state)
@@ -237,15 +243,19 @@ def _replace_unkept(name: Name, file: File | None, changes: Changes) -> int:
     if file is not None:
         origin = Origin(*file.origin)._replace(identity=0, renamed_us=state.date_us).packed
         effect.new = file._replace(version=effect.version, origin=origin)
-        effect.new_layout, effect.source = Layout.of(file.content), SharedFile(name, file)
+        effect.new_layout = Layout.of(file.content)
+        effect.source = SharedFile(name, file)
     finish(Commit(state, changes.rights, changes.client).apply([effect]))
     return effect.version
 
 
 def remove_due(command: commands.RemoveDue, changes: Changes) -> None:
     """Remove a version, an upload or an ended rule if it is still due."""
-    name, state = command.name, changes.state_as(Role.ADMIN, command.name)
-    kept, due, file = state.kept, Due(state, state.clock_us, state.date_us), state.table.get(name)
+    name = command.name
+    state = changes.state_as(Role.ADMIN, command.name)
+    kept = state.kept
+    due = Due(state, state.clock_us, state.date_us)
+    file = state.table.get(name)
     if command.upload:
         if (upload := state.multipart.get(name, command.upload)) is not None and due.is_abandoned(upload):
             changes.end_upload(upload)
@@ -262,7 +272,8 @@ def remove_due(command: commands.RemoveDue, changes: Changes) -> None:
 
 def remove_due_versions(command: commands.RemoveDueVersions, changes: Changes) -> Work[int]:
     """Remove those of some kept versions and tombstones that are still due."""
-    state, words = changes.state_as(Role.ADMIN), command.versions.split()
+    state = changes.state_as(Role.ADMIN)
+    words = command.versions.split()
     try:
         versions = [*zip(words[::2], map(int, words[1::2]), strict=True)]
     except ValueError as error:
@@ -288,7 +299,8 @@ def import_version(command: commands.ImportVersion, state: State) -> None:
     """Add a row, unless that was done before, or the row or the content that it needs is gone."""
     if state.unfinished_import is None or not 0 < command.version < state.version:
         raise Refused(WrongVersion(state.version))
-    name, kept = command.name, state.kept
+    name = command.name
+    kept = state.kept
     content = state.sealer.seal(command.content)
     attributes, origin = unfold_origin(command.attributes)
     file = File(command.version, 0, 0, content, attributes, command.modified_us, origin)
@@ -298,7 +310,8 @@ def import_version(command: commands.ImportVersion, state: State) -> None:
         raise Refused(Invalid(Reason.BAD_VERSION)) from error
     if not is_complete(row) or (is_charged_elsewhere(row) and state.cluster_version < VERSION_4):
         raise Refused(Invalid(Reason.BAD_VERSION))
-    following, current = kept.index.next_of(name, row.id), state.table.get(name)
+    following = kept.index.next_of(name, row.id)
+    current = state.table.get(name)
     if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.
         return
     is_unbroken = command.details.startswith(UNBROKEN) and state.cluster_version >= VERSION_4

@@ -35,9 +35,12 @@ _STEPS_PER_CLAIM: Final = 40
 
 def set_lease(command: SetLease, changes: Changes) -> int:
     """Begin, renew or end a lease, and return the store's version. Raises Refused."""
-    state, lease, user = changes.state_as(Role.USER), command.lease, changes.user
+    state = changes.state_as(Role.USER)
+    lease = command.lease
+    user = changes.user
     _check_terms(command, changes)
-    locks, is_renewal = state.locks, command.seconds and not command.is_new
+    locks = state.locks
+    is_renewal = command.seconds and not command.is_new
     _remove_dead(state)
     old = locks.leases.get(lease)
     # A lease that can still be resumed ends only at its user's request. Readers of its files know its word.
@@ -110,7 +113,9 @@ def check_unlocked(name: Name, changes: Changes) -> None:
 
 def set_locks(command: SetLocks, changes: Changes) -> int:
     """Replace a claim, and return the store's version. Raises Refused."""
-    state, lease, identity = changes.state_as(Role.USER), command.lease, command.identity
+    state = changes.state_as(Role.USER)
+    lease = command.lease
+    identity = command.identity
     try:
         spans = parse_spans(command.content if isinstance(command.content, bytes) else b"too long")
     except ValueError as error:
@@ -202,7 +207,8 @@ def _permitted(command: SetLocks, spans: tuple[Span, ...], state: State, changes
 
 def _require_free(command: SetLocks, new: Held, state: State, changes: Changes) -> None:
     """Refuse a claim if living leases obstruct it, and mark their claims as wanted. Dead leases lose theirs."""
-    locks, identity = state.locks, command.identity
+    locks = state.locks
+    identity = command.identity
     living = dict(locks.living_claims(identity, state.clock_us))
     others = [
         (lease, held)

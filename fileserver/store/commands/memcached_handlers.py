@@ -42,7 +42,8 @@ def prepend(command: Prepend, changes: Changes) -> int:
 def increment(command: Increment, changes: Changes) -> File:
     """Add to the number in a file."""
     file = require_version(changes.open(command.name), command.if_version)
-    number, amount = _number(file.content), _number(command.amount)
+    number = _number(file.content)
+    amount = _number(command.amount)
     if number is None or amount is None or not 0 <= number < _NUMBERS:
         raise Refused(Invalid(Reason.NOT_A_NUMBER))
     content = b"%d" % (max(0, number + amount) % _NUMBERS)

@@ -78,14 +78,16 @@ def pack_ranges(extents: Iterable[Extent]) -> bytes:
 
 def unseal(command: Unseal, state: State) -> None:
     """Replace the extents that lie within the ranges. The file may have been patched again since they were read."""
-    holder, data = holder_of(state, command.name, command.version), command.content
+    holder = holder_of(state, command.name, command.version)
+    data = command.content
     if holder is None or not command.ranges or len(command.ranges) % _RANGE.size or not isinstance(data, bytes):
         return
     given = [*_RANGE.iter_unpack(command.ranges)]
     *offsets, size = accumulate([max(end - start, 0) for _, start, end in given], initial=0)
     if size != len(data):
         return
-    ranges, pieces = sorted(zip(given, offsets, strict=True)), pieces_of(holder.content)
+    ranges = sorted(zip(given, offsets, strict=True))
+    pieces = pieces_of(holder.content)
 
     @cache  # Copied parts can repeat one extent thousands of times.
     def loosened(number: int, start: int, end: int) -> Content | None:

@@ -21,7 +21,10 @@ from fileserver.store.tables.kept.version_table import FileChange
 
 def write_all(state: State, writes: Writes) -> Work[range | None]:
     """Execute a run of writes and return their versions. If any might be refused, change nothing and return None."""
-    names, authors, credentials, clock_us = writes.names, writes.authors, writes.credentials, state.clock_us
+    names = writes.names
+    authors = writes.authors
+    credentials = writes.credentials
+    clock_us = state.clock_us
     if state.unfinished_import is not None:
         return None
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
@@ -59,9 +62,12 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
 def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Iterator[FileChange]:
     """Yield the writes that have a rule, before the table changes. The others of the run keep their shortcut."""
     written: dict[Name, File] = {}
-    table, first_version, date_us = state.table, state.version + 1, state.date_us
+    table = state.table
+    first_version = state.version + 1
+    date_us = state.date_us
     for at in state.kept.rules.covered(writes.names):
-        name, version = writes.names[at], first_version + at
+        name = writes.names[at]
+        version = first_version + at
         old, unused = (written[name], 0) if name in written else (table.get(name), table.unused.get(name, 0))
         attributes = writes.attributes[at] if writes.attributes else ()
         new = written[name] = as_file((version, 0, writes.sizes[at], writes.contents[at], attributes, date_us, ()))

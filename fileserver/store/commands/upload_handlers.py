@@ -75,7 +75,8 @@ def stage(
     state: State,
 ) -> int:
     """Change one of a session's stagings. Stagings need no permission until a command uses them."""
-    stagings, number = state.stagings, command.staging
+    stagings = state.stagings
+    number = command.staging
     match command:
         case commands.StagePiece():
             stagings.add(session, number, command.content, state.clock_us)

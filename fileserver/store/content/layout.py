@@ -106,7 +106,9 @@ class Layout(NamedTuple):
         Loose neighbours are joined, and sealed if they are too long for one piece.
         """
         first, last = self.places(max(start - 1, 0), end + 1)
-        first, last = max(first - 1, 0), min(last + 1, len(self.starts) - 1)  # A cut loose piece may fit into the next.
+        # Include one more neighbour on each side, since a loose piece that is cut may fit into it.
+        first = max(first - 1, 0)
+        last = min(last + 1, len(self.starts) - 1)
         joined = join_all((self.slice(self.starts[first], start), content, self.slice(end, self.starts[last])))
         pieces: list[Piece] = []
         for kind, group in groupby(pieces_of(joined) if joined else (), type):
@@ -122,11 +124,13 @@ class Layout(NamedTuple):
 
     def with_pieces(self, first: int, last: int, new: Rope) -> Layout:
         """Replace a range of pieces, by equally many bytes unless they are the last."""
-        pieces, old = [*self.pieces], self.pieces[first:last]
+        pieces = [*self.pieces]
+        old = self.pieces[first:last]
         pieces[first:last] = new
         starts = self.starts[:]
         starts[first : last + 1] = array("q", accumulate(lengths_of(new), initial=starts[first]))
-        partly_used, spare_bytes = self.partly_used.copy(), self.spare_bytes
+        partly_used = self.partly_used.copy()
+        spare_bytes = self.spare_bytes
         for sign, some in ((-1, old), (1, new)):
             used: dict[BlobId, int] = {}
             for extent in partial_extents(some):

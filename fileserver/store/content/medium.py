@@ -73,9 +73,11 @@ def is_equal(left: Content, right: Content) -> bool:
     """Return whether two contents of one size have the same bytes, as far as that shows without reading blobs."""
     if type(left) is type(right) is bytes or not (is_small(left) and is_small(right)):
         return left == right
-    ours, theirs = [*pieces_of(left)], [*pieces_of(right)]
+    ours = [*pieces_of(left)]
+    theirs = [*pieces_of(right)]
     while ours:
-        one, other = ours.pop(), theirs.pop()
+        one = ours.pop()
+        other = theirs.pop()
         size = min(len(one), len(other))
         if one[-size:] != other[-size:] and not b"" != digest_of(one[-size:]) == digest_of(other[-size:]):
             return False

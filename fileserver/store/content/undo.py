@@ -117,7 +117,8 @@ def _take(source: Content, found: list[_Found], parts: dict[int, Content]) -> in
     starts = [0, *accumulate(lengths_of(pieces))]
     for shift, ranges in found:
         for low, high in ranges:
-            first, last = bisect_right(starts, low + shift) - 1, bisect_left(starts, high + shift)
+            first = bisect_right(starts, low + shift) - 1
+            last = bisect_left(starts, high + shift)
             at = shift - starts[first]
             if last == first + 1:
                 parts[low] = (pieces[first][low + at : high + at],)
@@ -130,11 +131,13 @@ def _cover(bounds: list[int], start: int, end: int) -> list[Range]:
     """Add a range to the starts and ends of others, and return the parts of it that are new."""
     if start >= end:
         return []
-    first, last = bisect_left(bounds, start), bisect_right(bounds, end)
+    first = bisect_left(bounds, start)
+    last = bisect_right(bounds, end)
     if first == last and not first % 2:  # Most ranges touch no other.
         bounds[first:first] = start, end
         return [(start, end)]
-    opening, closing = [] if first % 2 else [start], [] if last % 2 else [end]
+    opening = [] if first % 2 else [start]
+    closing = [] if last % 2 else [end]
     edges = opening + bounds[first:last] + closing
     bounds[first:last] = opening + closing
     return [(low, high) for low, high in zip(edges[::2], edges[1::2], strict=True) if low < high]

@@ -42,13 +42,15 @@ def column_chunks(files: Sequence[tuple[Name, File]]) -> Generator[bytes, None, 
             if len(text) >= SHARED_BYTES_MIN or _SEPARATOR in text or FLAGS_ATTRIBUTE in keys:
                 others.append(place)
             else:
-                groups[keys][place], longest = values, max(longest, len(text))
+                groups[keys][place] = values
+                longest = max(longest, len(text))
     step = _CHARACTERS_PER_CHUNK // longest
     for keys, group in groups.items():
         if len(group) == 1:
             others += group
             continue
-        places, rows = [*group], [*group.values()]
+        places = [*group]
+        rows = [*group.values()]
         for start in range(0, len(places), step):
             columns = zip(*rows[start : start + step], strict=True)
             texts = [each[0] if len({*each}) == 1 else _SEPARATOR.join(each) for each in columns]
@@ -75,13 +77,16 @@ class ColumnReader:
             raise BadSnapshot(f"columns of attributes are invalid: {keys!r:.50}")
         columns = [self._short.share(text.split(_SEPARATOR)) for text in texts]
         rows = zip(*[_pairs(key, values, count) for key, values in zip(keys, columns, strict=True)], strict=True)
-        waiting, checksums, missing = self.waiting, self._checksums, end - len(self.waiting)
+        waiting = self.waiting
+        checksums = self._checksums
+        missing = end - len(self.waiting)
         waiting += [()] * missing
         checksums += [0] * missing
         for place, attributes, checksum in zip(places, rows, checksums_of(keys, columns, count), strict=True):
             if waiting[place]:
                 raise BadSnapshot("a file has attributes twice")
-            waiting[place], checksums[place] = attributes, checksum
+            waiting[place] = attributes
+            checksums[place] = checksum
 
     def take(self, files: int) -> tuple[list[Attributes], list[int]]:
         """Return the attributes of the next files and their `checksums_of`. Those after the lists' end have none."""

@@ -91,7 +91,13 @@ _MARKS: Final = (_PLAIN, _COMPRESSED)
 _END: Final = b"\xff"
 _SIZE: Final = struct.Struct("<I")
 _SECTION: Final = struct.Struct("<BI")
-_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS, _PUTS, _KEEPS_ACCESS = 1, 2, 4, 8, 16, 32, 64
+_EXPTIMES: Final = 1
+_AUTHORS: Final = 2
+_CREDENTIALS: Final = 4
+_ONCE: Final = 8
+_CAS: Final = 16
+_PUTS: Final = 32
+_KEEPS_ACCESS: Final = 64
 _RUN_KINDS: Final = frozenset(kind for kind in range(_PUTS + _CAS) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _TEXT_SIZES: Final = struct.Struct("<II")
 _PROPOSALS: Final = 128
@@ -168,10 +174,17 @@ def _read_blobs(read: _Read) -> BlobIds:
 
 def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes], keys: tuple[str, ...] | None = None) -> int:
     """Add a section of plain writes, or of puts with these keys, to ``buffers``. Return the size of their content."""
-    names, contents, exptimes, authors, credentials, clients, numbers = [], [], [], [], [], [], []
+    names = []
+    contents = []
+    exptimes = []
+    authors = []
+    credentials = []
+    clients = []
+    numbers = []
     for proposal in proposals:
         write: Any = proposal.commands[-1]
-        author, once = proposal.author or ANONYMOUS, proposal.once or _NO_ID
+        author = proposal.author or ANONYMOUS
+        once = proposal.once or _NO_ID
         names.append(write.name)
         contents.append(write.content)
         exptimes.append(write.exptime)
@@ -179,7 +192,9 @@ def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes], keys: tuple
         credentials.append(author.credential)
         clients.append(once.client)
         numbers.append(once.number)
-    count, kind, head = len(names), _KEEPS_ACCESS if proposals[0].keeps_access else 0, len(buffers)
+    count = len(names)
+    kind = _KEEPS_ACCESS if proposals[0].keeps_access else 0
+    head = len(buffers)
     sizes = [*map(len, contents)]
     buffers += b"", bytes(map(len, names)), *names, sizes_column(count).pack(*sizes), *contents
     if any(exptimes):
@@ -227,7 +242,9 @@ def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], clust
                 pieces += loaded_pieces(fields[place])
                 fields[place] = size_of(fields[place])
             commands.append([DECLARATIONS[type(command)].tag, *fields])
-        once, author, staged = proposal.once, proposal.author, proposal.staged
+        once = proposal.once
+        author = proposal.author
+        staged = proposal.staged
         option = proposal.address if proposal.address and cluster_version >= VERSION_5 else proposal.keeps_access
         items.append(
             (
@@ -253,7 +270,8 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
     read = payload.read
     mark = read(1)
     batch = Batch()
-    batch.date_us, batch.is_date_doubtful = 0, False
+    batch.date_us = 0
+    batch.is_date_doubtful = False
     try:
         if mark == legacy.BATCH_MARK:
             batch += legacy.decode_batch(payload)
@@ -322,7 +340,8 @@ def _decode_run(kind: int, count: int, read: _Read) -> Writes:
 
 def _decode_attributes(count: int, read: _Read) -> Sequence[Attributes]:
     keys_bytes, values_bytes = _TEXT_SIZES.unpack(read(_TEXT_SIZES.size))
-    keys, values = _decode_keys(read(keys_bytes)), read(values_bytes).split(_END)
+    keys = _decode_keys(read(keys_bytes))
+    values = read(values_bytes).split(_END)
     if values.pop() or len(values) != count * len(keys):
         raise ValueError(f"{count} puts with {len(keys)} keys have {len(values)} values")
     pairs = zip(cycle(keys), map(bytes.decode, values))

@@ -92,7 +92,9 @@ _FIELDS: Final = {cls: [(each.name, _CHECKS[each.type]) for each in attrs.fields
 
 def check_proposal(proposal: Proposal, cluster_version: int) -> None:
     """Raise ValueError unless the log of a cluster with this version can hold a proposal."""
-    commands, once, author = proposal.commands, proposal.once, proposal.author
+    commands = proposal.commands
+    once = proposal.once
+    author = proposal.author
     for command in commands:
         declaration = DECLARATIONS[type(command)]
         for name, is_valid in _FIELDS[type(command)]:

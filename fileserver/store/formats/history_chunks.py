@@ -83,7 +83,9 @@ class _Group(NamedTuple):
 
 def history_chunks(history: History, current_versions: Container[int], writer: PieceWriter) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
-    lineages, replaced, bounds = history.lineages, history.replaced, history.transactions.bounds
+    lineages = history.lineages
+    replaced = history.replaced
+    bounds = history.transactions.bounds
     versions = history.next_version, history.first_version, history.first_with_content
     totals = len(lineages.by_number), len(bounds) // 2, replaced.size_bytes
     yield cbor2.dumps((chunks.HISTORY, *_Head(*versions, *totals, lineages.last_number, len(replaced.in_lineages))))
@@ -139,7 +141,8 @@ def _slot_chunks(history: History, current_versions: Container[int]) -> Iterator
         fields, size_bytes, own_ropes = _encode_slot(versions, slot, current_versions)
         if slots and chunk_bytes + size_bytes > PIECE_BYTES:
             yield from _after_ropes(ropes, cbor2.dumps((chunks.WRITES, *slots)))
-            slots, chunk_bytes = [], 0
+            slots = []
+            chunk_bytes = 0
         slots.append(fields)
         ropes += own_ropes
         chunk_bytes += size_bytes
@@ -164,7 +167,9 @@ def _encode_slot(
     content = SHARED if is_shared else slot.lineage or slot.content
     size_bytes = len(slot.name) + _CHANGE_BYTES + (len(content) if isinstance(content, bytes) else 0)
     if type(content) is tuple:
-        ropes, size_bytes, content = [content], size_bytes + _rope_bytes(content), IN_PLAIN
+        ropes = [content]
+        size_bytes = size_bytes + _rope_bytes(content)
+        content = IN_PLAIN
     fields = slot.kind, slot.name, content, slot.start, slot.end, slot.deadline_us, slot.clock_us, slot.client
     return fields, size_bytes, ropes
 
@@ -177,7 +182,8 @@ def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
         if chunk_bytes and chunk_bytes + size_bytes > PIECE_BYTES:
             # The chunk may be empty, so that a long search doesn't block the server.
             yield from _after_ropes(ropes, cbor2.dumps((chunks.REPLACED, *groups)))
-            groups, chunk_bytes = [], 0
+            groups = []
+            chunk_bytes = 0
         chunk_bytes += size_bytes
         if any(versions) or fields.count(_NO_CONTENT) < len(fields):
             details = (pack_numbers(dates), attributes) if attributes else (pack_numbers(dates),) if any(dates) else ()
@@ -211,7 +217,8 @@ def _fitted(group: _Group) -> Iterator[tuple[_Group, int]]:
     if size_bytes <= PIECE_BYTES or len(group.fields) == 1:
         yield group, size_bytes
     else:
-        (first, *columns), half = group, len(group.fields) // 2
+        first, *columns = group
+        half = len(group.fields) // 2
         yield from _fitted(_Group(first, *(column[:half] for column in columns)))
         yield from _fitted(_Group(first + half, *(column[half:] for column in columns)))
 
@@ -222,7 +229,9 @@ class HistoryRestore:
     def __init__(self, state: State, reader: PieceReader, fields: Sequence[Any]) -> None:
         """Begin with the fields of the ``HISTORY``, after the files have been loaded."""
         require_numbers(*fields)
-        self._history, self._table, self._reader = state.history, state.table, reader
+        self._history = state.history
+        self._table = state.table
+        self._reader = reader
         self._kept = state.kept
         self._head = head = _Head(*fields)
         self._lineages = self._replaced_bytes = self._in_lineages = self._last_change = 0
@@ -243,7 +252,8 @@ class HistoryRestore:
 
     def finish(self) -> None:
         """Check that all chunks were there."""
-        history, head = self._history, self._head
+        history = self._history
+        head = self._head
         spans = len(history.transactions.bounds) // 2
         found = history.next_version, self._lineages, spans, self._replaced_bytes, self._in_lineages
         announced = head.next_version, head.lineages, head.transactions or 0, head.replaced_bytes, head.in_lineages
@@ -279,7 +289,8 @@ class HistoryRestore:
         require_numbers(*numbers)
         number, start, end, last_version, *edited = numbers
         content = self._take_pieces() if name is None else self._file(name).content
-        lineage, lineages = Lineage(content, start, end, last_version, name, *edited), self._history.lineages
+        lineage = Lineage(content, start, end, last_version, name, *edited)
+        lineages = self._history.lineages
         _check_content(content, end)
         if not number or number in lineages.by_number or lineage.successor in lineages.predecessors:
             raise BadSnapshot("a lineage has no number of its own")
@@ -353,7 +364,8 @@ class HistoryRestore:
                 self._last_change = change
 
     def _replaced_content(self, change: int, version: int, field: Any) -> Content:
-        history, field = self._history, self._ropes.popleft() if field == IN_PLAIN else field
+        history = self._history
+        field = self._ropes.popleft() if field == IN_PLAIN else field
         content = history.content(version) if field is None else self._take_pieces() if field == IN_PIECES else field
         if not isinstance(content, bytes | tuple):
             raise BadSnapshot("replaced content is damaged")

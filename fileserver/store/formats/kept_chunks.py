@@ -72,7 +72,8 @@ class KeptSnapshot:
             is_in_pieces = type(content) is tuple and not writer.is_plain(content)
             if rows and (is_in_pieces or size >= _CHUNK_BYTES):
                 yield from _row_chunks(rows, writer)
-                rows, size = [], 0
+                rows = []
+                size = 0
             if is_in_pieces:
                 yield from piece_chunks(pieces_of(content), writer)
             rows.append(row)
@@ -118,7 +119,8 @@ class KeptReader:
         require_numbers(rows, dated_clock_us)
         if type(lines) is not bytes:
             raise BadSnapshot("the rules aren't a byte string")
-        self._totals, self._state.dated_clock_us = (rows, digest), dated_clock_us
+        self._totals = (rows, digest)
+        self._state.dated_clock_us = dated_clock_us
         self._state.load_rules(RuleSet.parse(lines))
 
     def read_rows(self, fields: list[Any]) -> None:
@@ -132,7 +134,8 @@ class KeptReader:
         self._state.kept.put(*map(self._row, fields, self._short.share(contents)))
 
     def _row(self, fields: list[Any], content: Any) -> Row:
-        last, (client, *pairs) = self._last, fields[_CONTENT_AT + 1 :]
+        last = self._last
+        client, *pairs = fields[_CONTENT_AT + 1 :]
         attributes = tuple(map(tuple, pairs))
         if not are_attributes(attributes) or type(content) not in (bytes, tuple):
             raise BadSnapshot("the attributes or the content of a kept version are invalid")

@@ -24,12 +24,14 @@ def lock_chunks(locks: LockTable) -> Iterator[bytes]:
 def _chunks(leases: dict[bytes, Lease], claims: dict[int, dict[bytes, Held]]) -> Iterator[bytes]:
     items: list[tuple[object, ...]] = [(word, *lease.stored_fields) for word, lease in sorted(leases.items())]
     yield from item_chunks(LEASES, items, _LEASES_PER_CHUNK)
-    items, spans = [], 0
+    items = []
+    spans = 0
     for identity in sorted(claims):
         for lease, held in sorted(claims[identity].items()):
             if len(items) == _CLAIMS_PER_CHUNK or spans + len(held.spans) > SPANS_MAX:
                 yield cbor2.dumps((CLAIMS, *items))
-                items, spans = [], 0
+                items = []
+                spans = 0
             items.append((identity, lease, held.name, encode_spans(held.spans), held.is_orphan, held.is_wanted))
             spans += len(held.spans)
     if items:

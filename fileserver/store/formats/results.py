@@ -23,7 +23,9 @@ CONTENT_BYTES_MAX: Final = 20
 """The length of the greatest result of an `Increment`."""
 
 _CONTENT_GONE: Final = errors.OutcomeUnknown(Reason.CONTENT_GONE)
-_WRONG_VERSION, _NUMBER_PASSED, _GONE = 2, 5, 17
+_WRONG_VERSION: Final = 2
+_NUMBER_PASSED: Final = 5
+_GONE: Final = 17
 _ERRORS: Final[dict[int, Error]] = {
     1: errors.NOT_FOUND,
     3: errors.TOO_LARGE,

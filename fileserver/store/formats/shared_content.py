@@ -96,7 +96,8 @@ class PieceWriter:
             rope_part = self._rope_part_at(ids, place) if is_searched and ids[place] in self._places else None
             if new and (rope_part or loose == 2 or len(new) == _PIECES_AT_ONCE):
                 yield new
-                new, loose = [], 0
+                new = []
+                loose = 0
             if rope_part:
                 yield rope_part
                 place += rope_part.end - rope_part.start
@@ -108,7 +109,8 @@ class PieceWriter:
             yield new
         if is_searched:
             number = self._rope_numbers[id(rope)]
-            self._ropes[number], first = ids, number * _PLACES_PER_ROPE
+            self._ropes[number] = ids
+            first = number * _PLACES_PER_ROPE
             # Backwards, because the first place of a repeated piece begins the longest match.
             self._places.update(zip(reversed(ids), reversed(range(first, first + len(ids))), strict=True))
 
@@ -119,7 +121,8 @@ class PieceWriter:
 
     def _rope_part_at(self, ids: array[int], place: int) -> RopePart | None:
         number, start = divmod(self._places[ids[place]], _PLACES_PER_ROPE)
-        ours, theirs = memoryview(ids)[place:], memoryview(self._ropes[number])[start:]
+        ours = memoryview(ids)[place:]
+        theirs = memoryview(self._ropes[number])[start:]
         length = next(compress(range(len(ours)), map(ne, ours, theirs)), min(len(ours), len(theirs)))
         return RopePart(number, start, start + length) if length >= _ROPE_PART_PIECES_MIN else None
 
@@ -209,9 +212,11 @@ class PieceReader:
     def take_rope(self) -> Rope:
         """Return the pieces since the last call."""
         if self._earlier_rope:
-            rope, self._earlier_rope = self._earlier_rope, ()
+            rope = self._earlier_rope
+            self._earlier_rope = ()
             return rope
-        rope, self._rope = tuple(self._rope), []
+        rope = tuple(self._rope)
+        self._rope = []
         if len(rope) >= SHARED_PIECES_MIN:
             self._ropes.append(rope)
         return rope
@@ -247,7 +252,8 @@ class PieceReader:
 
     def take_plain(self) -> list[Rope]:
         """Return the ropes that were added since the last call."""
-        ropes, self._plain_ropes = self._plain_ropes, []
+        ropes = self._plain_ropes
+        self._plain_ropes = []
         return ropes
 
     def _extent(self, fields: list[Any]) -> Extent:
@@ -262,7 +268,8 @@ class PieceReader:
         ):
             raise ValueError(f"an extent is invalid: {fields!r:.80}")
         blob = self._sealer.table.open(BlobId(number, size, checksum))
-        self.blobs[blob.id], blob.digest = blob, digest
+        self.blobs[blob.id] = blob
+        blob.digest = digest
         if len(self._rope) < _SHARED_EXTENTS_MIN:
             return Extent(blob, start, end)
         # Copies that were appended to are different ropes with the same extents.

@@ -62,7 +62,8 @@ class _Totals(NamedTuple):
 
     @classmethod
     def of(cls, state: State) -> _Totals:
-        table, unfinished_count = state.table, len(state.stagings.staged()) + state.multipart.entries
+        table = state.table
+        unfinished_count = len(state.stagings.staged()) + state.multipart.entries
         return cls(len(table.files), table.content_bytes, b"%x" % table.digest, unfinished_count, len(state.clients))
 
 
@@ -178,7 +179,8 @@ def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterat
         is_in_pieces = type(content) is tuple and not writer.is_plain(content)
         if chunk_bytes and (is_in_pieces or chunk_bytes >= PIECE_BYTES):
             yield from _one_group(files[start:place], writer)
-            start, chunk_bytes = place, 0
+            start = place
+            chunk_bytes = 0
         if is_in_pieces:
             yield from chunks.piece_chunks(pieces_of(content), writer)
         chunk_bytes += len(name) + FILE_OVERHEAD_BYTES + (0 if type(content) is tuple else file.size)
@@ -286,7 +288,8 @@ class StoreRestore:
         version, clock_us, files, content_bytes, digest, unfinished_count, clients, *unfinished = others
         require_numbers(version, clock_us, files, content_bytes, unfinished_count, clients, *unfinished[1:])
         self._totals = _Totals(files, content_bytes, digest, unfinished_count, clients)
-        self._state.version, self._state.clock_us = version, clock_us
+        self._state.version = version
+        self._state.clock_us = clock_us
         self._state.unfinished_import = Import(*unfinished) if unfinished else None
 
     def _read_date(self, fields: list[Any]) -> None:
@@ -299,7 +302,8 @@ class StoreRestore:
         self._state.sealer.next_number, self._state.saved_history_bytes = fields
 
     def _read_staging(self, fields: list[Any]) -> None:
-        (session, staging, size, *deadline), pieces = fields, self._reader.take_rope()
+        session, staging, size, *deadline = fields
+        pieces = self._reader.take_rope()
         if set(map(type, fields)) != {int} or size_of(pieces) != size or self._state.table.files:
             raise BadSnapshot("a staging is incomplete or out of order")
         (deadline_us,) = deadline or (0,)
@@ -333,7 +337,9 @@ class StoreRestore:
 
     def _add_if_complete(self, upload: MultipartUpload) -> None:
         if not self._parts_left:
-            parts, self._parts, self._multipart = self._parts, {}, None
+            parts = self._parts
+            self._parts = {}
+            self._multipart = None
             revision = max((part.revision for part in parts.values()), default=0)
             size = sum(part.size for part in parts.values())
             pieces = sum(len(pieces_of(part.content)) for part in parts.values())
@@ -395,7 +401,8 @@ class StoreRestore:
     def _read_erased(self, fields: list[Any]) -> None:
         count, *pairs = fields
         require_numbers(count, *chain(*pairs))
-        self._state.purges.count, self._state.purges.erased = count, dict(pairs)
+        self._state.purges.count = count
+        self._state.purges.erased = dict(pairs)
 
     def _read_to_rewrite(self, fields: list[Any]) -> None:
         require_numbers(*chain(*fields))

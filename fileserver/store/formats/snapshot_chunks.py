@@ -163,7 +163,9 @@ def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
             size_bytes += len(name) + attributes_bytes(file.attributes)
             if count >= _ATTRIBUTES_PER_CHUNK or size_bytes >= _ATTRIBUTE_BYTES_PER_CHUNK:
                 yield cbor2.dumps((ATTRIBUTES, *items))
-                items, count, size_bytes = [], 0, 0
+                items = []
+                count = 0
+                size_bytes = 0
     if items:
         yield cbor2.dumps((ATTRIBUTES, *items))
     if flagged:
@@ -184,7 +186,8 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
         size_bytes += sum(len(each.secret) + _USER_OVERHEAD_BYTES for each in user.old_secrets)
         if size_bytes >= PIECE_BYTES:
             yield cbor2.dumps((USERS, users.last_credential, *items))
-            items, size_bytes = [], 0
+            items = []
+            size_bytes = 0
     yield cbor2.dumps((USERS, users.last_credential, *items))
 
 

@@ -103,7 +103,9 @@ class Due:
 
     def ends_lifecycle(self, row: Row, *, is_first: bool) -> bool:
         """Return whether a lifecycle rule removes a row."""
-        bucket, key, size = bucket_of(row.name), key_of(row.name), row.size if row.flags & KEPT else None
+        bucket = bucket_of(row.name)
+        key = key_of(row.name)
+        size = row.size if row.flags & KEPT else None
         rules = [rule for rule in self._state.kept.rules.lifecycle_of(row.name) if rule.covers(key, size)]
         restored_us = self._restored_us(row.name)
         if row.until:
@@ -147,16 +149,19 @@ class Due:
             # A command that dissolves a rule removes hundreds of rows, so it ends its entry.
             if len(lines) + len(others) == REMOVED_AT_ONCE or not (it.version or it.upload) or it is found[-1]:
                 yield [RemoveDueVersions(b"".join(lines)), *others] if lines else others
-                lines, others = [], []
+                lines = []
+                others = []
 
     # Searching. The store may change whenever these methods yield, and None stands for a unit without a finding.
 
     def commands(self) -> Iterator[RemoveDue | None]:
         """Search wherever something can have become due since the last search, which must have been completed."""
-        rules, seen = self._state.kept.rules, self._seen
+        rules = self._state.kept.rules
+        seen = self._seen
         self._seen = rules.revision, self._state.version, self._state.kept.removed
         if seen[0] != rules.revision or self.date_us >= self._next_date_us:
-            self._rests_us, self._restless = dict.fromkeys((*rules.by_prefix, *rules.lifecycles), 0), set()
+            self._rests_us = dict.fromkeys((*rules.by_prefix, *rules.lifecycles), 0)
+            self._restless = set()
             self._next_date_us = midnight_after(self.date_us + 1, 0)
         prefixes = [prefix for prefix, until_us in self._rests_us.items() if until_us <= self.clock_us]
         for prefix in dict.fromkeys((*prefixes, *(sorted(self._restless) if seen != self._seen else ()))):
@@ -191,7 +196,8 @@ class Due:
             name = after = b""
             while upload := next(self._state.multipart.scan((prefix,), name, after), None):
                 yield RemoveDue(upload.name, 0, upload.id) if self.is_abandoned(upload) else None
-                name, after = upload.name, upload.id
+                name = upload.name
+                after = upload.id
             yield None
         yield None
 
@@ -210,7 +216,8 @@ class Due:
 
     def _rows(self, prefix: Name, *, is_ordered: bool) -> Iterator[RemoveDue | None]:
         """``is_ordered`` says that the older rows of a name are due first, so that the others needn't be looked at."""
-        kept, staying = self._state.kept, None  # The last name with a row that stays.
+        kept = self._state.kept
+        staying = None  # The last name with a row that stays.
         finished: list[Name] = []
         for low, high in path_ranges(prefix):
             for row in kept.index.scan(low, high, PAST, finished):
@@ -218,7 +225,8 @@ class Due:
                     yield RemoveDue(row.name, row.version)
                     continue
                 if row is not None:
-                    staying, rule = row.name, kept.rules.limiting(row.name, row.until)
+                    staying = row.name
+                    rule = kept.rules.limiting(row.name, row.until)
                     if is_ordered and row.flags & KEPT and (rule is None or rule.state is not RuleState.ENDED):
                         finished[:] = [row.name]
                 yield None

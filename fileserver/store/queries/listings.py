@@ -31,11 +31,14 @@ _FILES_AT_ONCE: Final = 50
 
 def _version_of(row: Row, current: File | None = None) -> Version:
     """Describe a row. ``current`` is the file if the row is current."""
-    kind, file = VersionKind.CURRENT, current
+    kind = VersionKind.CURRENT
+    file = current
     if file is None:
-        kind, file = VersionKind.KEPT, row.file()
+        kind = VersionKind.KEPT
+        file = row.file()
         if not row.flags & KEPT:
-            kind, file = VersionKind.TOMBSTONE, file._replace(modified_us=row.since_us)
+            kind = VersionKind.TOMBSTONE
+            file = file._replace(modified_us=row.since_us)
     dates = row.until_us, 0, row.since_us if row.since_us > file.modified_us else 0
     return Version(row.name, kind, file, row.id, row.client, bool(row.flags & NULL), not row.until, *dates)
 
@@ -49,7 +52,8 @@ def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -
 
 def find_version(state: State, name: Name, wanted: int) -> Version | None:
     """Return the version or tombstone with an id or a version, `NULL_ID` or `LATEST_ID`."""
-    index, current = state.kept.index, state.table.get(name)
+    index = state.kept.index
+    current = state.table.get(name)
     if current is not None:
         own = index.row_of(name, current)
         if wanted in (LATEST_ID, own.id, own.version) or (wanted == NULL_ID and own.flags & NULL):
@@ -94,7 +98,9 @@ def _recent_versions(history: History, purges: Purges, name: Name, before: int) 
         file = found and history.replaced.with_details(File(version, 0, found.size, b""), replacing)
         return file and Version(name, VersionKind.RECENT, file, version, client, clock_us=clock_us)
 
-    oldest, wanted, end = 0, name_range(name), history.next_version  # The oldest change so far that has its content.
+    oldest = 0  # The oldest change so far that has its content.
+    wanted = name_range(name)
+    end = history.next_version
     lowest = min(before, history.first_version)  # A version that leaves the history later may be listed by then.
     for start, found in history.find(wanted, range(max(before, history.first_with_content), end)):
         if oldest := next(iter(found), 0):
@@ -104,12 +110,14 @@ def _recent_versions(history: History, purges: Purges, name: Name, before: int) 
         for version in takewhile(lambda each: each >= history.first_version, reversed(found)):
             # Nobody has seen a version that its own transaction has replaced, and an undo must not stop there.
             is_transient = 0 < oldest <= history.transactions.end_of(version)
-            replacing, event = oldest, history.change(version)
+            replacing = oldest
+            event = history.change(version)
             oldest = version if version >= history.first_with_content else oldest
             if is_transient or is_purged(version):
                 yield version, None
             elif event.kind in (EventKind.DELETE, EventKind.EXPIRE):
-                kind, file = VersionKind.RECENT_DELETION, File(version, 0, 0, b"")
+                kind = VersionKind.RECENT_DELETION
+                file = File(version, 0, 0, b"")
                 yield version, Version(name, kind, file, version, event.client, clock_us=event.clock_us)
             else:
                 yield version, recent(version, replacing, event.client, event.clock_us)
@@ -123,7 +131,8 @@ def all_versions(
     state: State, prefixes: tuple[Name, ...], query: ListAllVersions, start: Name
 ) -> Generator[Version | None, None, None]:
     """Yield the versions and tombstones of many files, by path from ``start`` on, and then newest first."""
-    index, parent = state.kept.index.copy(), query.prefix if query.with_folders else None
+    index = state.kept.index.copy()
+    parent = query.prefix if query.with_folders else None
     with closing(state.table.view_by_path(prefixes, start)) as view:
         read = view.next_slice if parent is None else partial(view.next_entries, prefix=parent)
         files = chain.from_iterable(iter(partial(read, _FILES_AT_ONCE), []))

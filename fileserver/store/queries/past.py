@@ -74,7 +74,9 @@ class Past:
 
     def all_gaps(self, prefixes: Iterable[Name]) -> tuple[list[tuple[Name, Gap]], list[tuple[Name, Gap]]]:
         """Return the gaps of single files, and those of whole prefixes. Without a rule, the whole past is a gap."""
-        state, named, nameless = self._state, [], []
+        state = self._state
+        named = []
+        nameless = []
         for prefix in prefixes:
             named += state.kept.rules.named_gaps(prefix)
             nameless += state.kept.rules.nameless_gaps(prefix)
@@ -109,7 +111,8 @@ class Past:
         return self._known_file(name, at, with_content=with_content) or self.unknown((name,), at, is_prefix=False)
 
     def _known_file(self, name: Name, at: int, *, with_content: bool = True) -> File | None:
-        kept, current = self._state.kept, self._state.table.get(name)
+        kept = self._state.kept
+        current = self._state.table.get(name)
         if current is not None and current.version <= at:
             return current
         row = self._row_at(name, at)
@@ -192,7 +195,8 @@ class Past:
             names |= dict.fromkeys(leaf.names_changed_after(at))
             if len(names) > names_max:
                 return None
-        files, meter = [], self._state.meter
+        files = []
+        meter = self._state.meter
 
         def compare(name: Name) -> None:
             meter.check_budget()

@@ -25,7 +25,8 @@ def adopt_written(history: History, name: Name, content: Content, end: int, *, i
 
 def adopt_replaced(history: History, change: int, version: int, content: Content) -> None:
     """Give a lineage to the large content that a change has replaced."""
-    lineages, size = history.lineages, size_of(content)
+    lineages = history.lineages
+    size = size_of(content)
     number = history.lineage_of(version) or lineages.add(Lineage(content, size, size, change, None))
     lineages.replace(number, lineages.by_number[number]._replace(last_version=change))
     history.replaced.in_lineages[change] = number, size
@@ -33,7 +34,8 @@ def adopt_replaced(history: History, change: int, version: int, content: Content
 
 def forget_removed_blobs(history: History) -> None:
     """After a log of release 0.3.0, drop the large content beyond its single budget: those blobs were removed."""
-    free_bytes, version = history.limit_bytes, history.next_version
+    free_bytes = history.limit_bytes
+    version = history.next_version
     while history.lineages.large_bytes and version > history.first_with_content:
         version -= 1
         free_bytes -= CHANGE_BYTES + history.change(version).size

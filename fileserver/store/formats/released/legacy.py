@@ -48,8 +48,14 @@ from fileserver.store.tables.history.replaced import WRITES_MAX
 BATCH_MARK: Final = b"\1"
 _HEAD: Final = struct.Struct("<BI")
 _NUMBER: Final = struct.Struct("<Q")
-_ARGUMENTS, _EXPTIMES, _COMPRESSED = 1, 2, 4
-_WRITE, _ONCE, _BY, _TOGETHER, _FLAGS = 1, 8, 12, 14, 15
+_ARGUMENTS: Final = 1
+_EXPTIMES: Final = 2
+_COMPRESSED: Final = 4
+_WRITE: Final = 1
+_ONCE: Final = 8
+_BY: Final = 12
+_TOGETHER: Final = 14
+_FLAGS: Final = 15
 _STAGED: Final = 0x80
 
 _Item: TypeAlias = tuple[int, bytes, int, int, bytes | int]
@@ -97,7 +103,8 @@ def decode_batch(payload: BytesIO) -> list[Proposal | Writes]:
     """Decode a batch whose mark has been read. Raises ValueError or struct.error."""
     read = payload.read
     flags, count = _HEAD.unpack(read(_HEAD.size))
-    operations, name_sizes = read(count), read(count)
+    operations = read(count)
+    name_sizes = read(count)
     sizes = sizes_column(count).unpack(read(4 * count))
     arguments = numbers_column(count).unpack(read(8 * count)) if flags & _ARGUMENTS else (0,) * count
     exptimes = numbers_column(count).unpack(read(8 * count)) if flags & _EXPTIMES else (0,) * count
@@ -142,7 +149,8 @@ def _proposals_of(items: Iterator[_Item]) -> list[Proposal]:
                 proposal = Proposal((_command_of(item, b""),), staged=Staged(content, ()))
             else:
                 proposal = Proposal((_command_of(item, content),))
-            proposal.author, proposal.once = author, once
+            proposal.author = author
+            proposal.once = once
             proposals.append(proposal)
             author = once = None
     for proposal in proposals:
