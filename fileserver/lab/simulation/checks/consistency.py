@@ -32,7 +32,7 @@ from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
 from fileserver.lab.simulation.checks.leases import LeasesModel
-from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, Outcome, UploadState, batch_in
+from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, Outcome, Part, UploadState, batch_in
 from fileserver.lab.simulation.checks.names import APART
 from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,
@@ -213,7 +213,10 @@ class ConsistencyChecker:
             (upload.name, upload.id): UploadState(
                 upload.deadline_us,
                 upload.revision,
-                {number: (part.revision, self.blob_bytes.of(part.content)) for number, part in upload.parts.items()},
+                {
+                    number: Part(part.revision, self.blob_bytes.of(part.content))
+                    for number, part in upload.parts.items()
+                },
             )
             for upload in store.multipart.copy()
         }
@@ -224,7 +227,8 @@ class ConsistencyChecker:
         """Return a checker that goes on by itself. Nobody tells it of later faults, so it expects them at once."""
         common = self._clock_bound_us, self.blob_bytes, self.blob_bytes.promised, self.max_file_bytes, *self._asked
         fork = deepcopy(self, {id(each): each for each in (*common, *self.models[:-1])})
-        fork.clocks_are_true, fork.past.limits_vary = False, True
+        fork.clocks_are_true = False
+        fork.past.limits_vary = True
         return fork
 
     def forget_log(self) -> None:
@@ -282,7 +286,8 @@ class ConsistencyChecker:
 
     def _note(self, applied: Applied) -> None:
         """Match a proposal with the request that has asked for it."""
-        proposal, commands = applied.proposal, applied.proposal.commands
+        proposal = applied.proposal
+        commands = applied.proposal.commands
         if applied.outcome == STAGING_LOST:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
         if isinstance(commands[0], SetLease | ResumeLease) and proposal.author:
@@ -305,7 +310,8 @@ class ConsistencyChecker:
 
     def _note_content(self, applied: Applied) -> None:
         """Match a proposal with its request by its unique content."""
-        proposal, commands = applied.proposal, applied.proposal.commands
+        proposal = applied.proposal
+        commands = applied.proposal.commands
         content = bytes_in(*commands)
         if applied.result == DENIED:
             self._denied.add((name_in(commands[0]), sum(proposal.staged.sizes)) if proposal.staged else content)
@@ -405,7 +411,8 @@ class ConsistencyChecker:
         ]
         if not matching:
             raise Violation(f"not true at any index since {request.known_index}: version {version} for {request}")
-        expected, asked = matching[0].content, request.operation
+        expected = matching[0].content
+        asked = request.operation
         if isinstance(asked, ReadRange):
             expected = expected[asked.start : asked.start + asked.length]
         if content is not None and content != expected:
@@ -447,7 +454,8 @@ class ConsistencyChecker:
 
     def _entries(self, request: Request, names: list[bytes], index: int) -> dict[bytes, FileState]:
         """Return the files that a list must have at an index, with `NEVER_WAS` for each folder."""
-        entries, with_folders = {}, getattr(request.operation, "with_folders", False)
+        entries = {}
+        with_folders = getattr(request.operation, "with_folders", False)
         for name in names:
             if (state := self.model.state_at(name, index)).version:
                 if with_folders and b"/" in (rest := name.removeprefix(request.name)):

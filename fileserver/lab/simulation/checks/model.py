@@ -65,6 +65,9 @@ Outcome: TypeAlias = int | Error | Aborted
 """A result, with a version in place of a file."""
 _Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
 _Locking: TypeAlias = c.SetLease | c.ResumeLease | c.CheckLease | c.SetLocks | c.CheckUnlocked
+_Housekeeping: TypeAlias = (
+    c.Checkpoint | c.ReportDigest | c.Compact | c.Seal | c.Unseal | c.NoteErased | c.ConfirmMemory
+)
 TAGS = "x-amz-tagging"
 PATH_TOO_LONG = Invalid(Reason.PATH_TOO_LONG, (1024,))
 
@@ -91,14 +94,21 @@ class Step(NamedTuple):
     outcome: Outcome
 
 
+class Part(NamedTuple):
+    """A part of a multipart upload."""
+
+    revision: int
+    content: bytes
+
+
 @attrs.frozen(slots=True)
 class UploadState:
     """An unfinished multipart upload."""
 
     deadline_us: int = 0
     revision: int = 0
-    parts: Mapping[int, tuple[int, bytes]] = attrs.Factory(dict)
-    """The revision and content of each, by number."""
+    parts: Mapping[int, Part] = attrs.Factory(dict)
+    """By number."""
 
     @property
     def size(self) -> int:
@@ -210,20 +220,20 @@ class FilesModel:
         self._has_new_tags = False
         self._moments = [Moment(0, 0, KeptModel())]
         self._effects: list[Effect] = []
-        """The changes of the present proposal that rules apply to."""
+        """The changes of the current proposal that rules apply to."""
         self._exempt: list[Effect] = []
-        """The reverts of the present proposal, which only an exceeded quota refuses."""
+        """The reverts of the current proposal, which only an exceeded quota refuses."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
         self._keeps_access = False
         self._client = b""
-        """Who makes the present change."""
+        """Who makes the current change."""
         self._date_us = 0
         self.date_offset_us: int | None = None
         """How far the last proposed date was ahead of the clock; None before the first."""
         self.lifecycles: dict[bytes, tuple[LifecycleRule, ...]] = {}
         self._undo: dict[bytes, tuple[int, FileState]] = {}
-        """How many states each file had before the present proposal changed it, and the last of them."""
+        """How many states each file had before the current proposal changed it, and the last of them."""
         self._expiring: set[bytes] = set()
         self._staged: dict[tuple[int, int], tuple[c.StagePiece | c.StageBlob, ...]] = {}
         self._staged_at_us: dict[tuple[int, int], int] = {}
@@ -262,7 +272,8 @@ class FilesModel:
         if payload:  # A withdrawn batch only advances the clock.
             self._move_date(self.clock_us, date_us)
         if self._date_us and not self.first_date_us:
-            self.first_date_us, self.first_date_index = self._date_us, index
+            self.first_date_us = self._date_us
+            self.first_date_index = index
         applied = [self._execute(index, session, self._with_upload(session, each)) for each in proposals[:count]]
         if self.uploads is not self._past_uploads[-1][1]:
             self._past_uploads.append((index, self.uploads))
@@ -309,9 +320,11 @@ class FilesModel:
     def files_at(self, prefix: bytes, at: int, kept: KeptModel | None = None) -> dict[bytes, FileState]:
         """Return the files with a prefix after the transaction that has a version, whether or not they were kept."""
         last = next((versions[-1] for versions in reversed(self.transactions) if at in versions), at)
-        files = {it.name: it.left for version, it in self.changes.items() if version <= last}
+        files = {change.name: change.left for version, change in self.changes.items() if version <= last}
+        if kept is None:
+            kept = self.kept
         return {
-            name: (kept or self.kept).shown(name, file, at, lambda version: self.changes[version].left)
+            name: kept.shown(name, file, at, lambda version: self.changes[version].left)
             for name, file in files.items()
             if file.version and name.startswith(prefix)
         }
@@ -323,34 +336,45 @@ class FilesModel:
     def _with_upload(self, session: int, proposal: Proposal) -> Proposal:
         """Use up a proposal's staging, and replace it by its content if that is complete."""
         staged = proposal.staged
-        if staged is None or (steps := self._staged.pop((session, staged.number), None)) is None:
+        if staged is None:
+            return proposal
+        steps = self._staged.pop((session, staged.number), None)
+        if steps is None:
             return proposal
         sizes = staged.sizes or (_staged_bytes(steps),)
         if sum(sizes) != _staged_bytes(steps):
             return proposal
         pieces = [self._promised[it.size, it.checksum] if isinstance(it, c.StageBlob) else bytes_in(it) for it in steps]
-        shares, read = zip(proposal.commands, sizes, strict=True), BytesIO(b"".join(pieces)).read
+        shares = zip(proposal.commands, sizes, strict=True)
+        read = BytesIO(b"".join(pieces)).read
         commands = tuple(replace(command, content=read(size)) if size else command for command, size in shares)
         return attrs.evolve(proposal, commands=commands, staged=None)
 
     def _execute(self, index: int, session: int, proposal: Proposal) -> Applied:
-        author, once = proposal.author or ANONYMOUS, proposal.once
+        author = proposal.author or ANONYMOUS
+        once = proposal.once
         self._keeps_access = proposal.keeps_access
         self._client = client = author.name if author.credential or not self.users.credentials else b""
-        key = author.name if author.credential else b"", once.client if once else b""
-        version, self._undo = self.version, {}
-        outcome = known = None if once is None else self._known_outcome(key, once.number)
+        user = author.name if author.credential else b""
+        key = (user, once.client if once else b"")
+        version = self.version
+        self._undo = {}
+        outcome = None if once is None else self._known_outcome(key, once.number)
+        is_repetition = outcome is not None
         if outcome is None:
-            outcome = self._denial(author.credential, proposal) or self._run_within_quotas(index, session, proposal)
+            outcome = self._denial(author.credential, proposal)
+            if outcome is None:
+                outcome = self._run_within_quotas(index, session, proposal)
             if once is not None and outcome != STAGING_LOST and self.users.is_known(client, author.credential):
                 self._clients[key] = once.number, outcome, self.clock_us
         for name in {*map(name_in, proposal.commands), *self._undo}:
             after = self.past.get(name, [NEVER_WAS])[-1]
             _, before = self._undo.get(name, (0, after))
             self.steps[name].append(Step(index, self.clock_us, before, after, proposal, outcome))
-        self.causes |= {it: self.steps[self.changes[it].name][-1] for it in range(version + 1, self.version + 1)}
+        for new_version in range(version + 1, self.version + 1):
+            self.causes[new_version] = self.steps[self.changes[new_version].name][-1]
         self._client = b""
-        return Applied(index, proposal, outcome, client, is_repetition=known is not None)
+        return Applied(index, proposal, outcome, client, is_repetition=is_repetition)
 
     def _denial(self, credential: int, proposal: Proposal) -> Outcome | None:
         """Return the outcome if the client lacks a permission. Valid clients may read; the operator administers."""
@@ -363,10 +387,10 @@ class FilesModel:
             may_write = all(self.users.may_write(self._client, credential, name) for name in _written_by(command))
             if isinstance(command, c.SetLocks) and self._locks_for_writing(command):
                 may_write = self.users.may_write(self._client, credential, self._locked_file(command) or command.name)
-            may_check = not isinstance(command, c.CheckPrefix | c.CheckIdentity | _Locking) or self.users.is_known(
-                self._client, credential
-            )
-            if not (may_write and may_check) or (needs_admin and not self.users.may_administer(credential)):
+            needs_user = isinstance(command, c.CheckPrefix | c.CheckIdentity | _Locking)
+            lacks_user = needs_user and not self.users.is_known(self._client, credential)
+            lacks_admin = needs_admin and not self.users.may_administer(credential)
+            if not may_write or lacks_user or lacks_admin:
                 return Aborted(DENIED, position) if proposal.is_transaction else DENIED
         return None
 
@@ -374,27 +398,35 @@ class FilesModel:
         """Run all commands. Undo them if one is refused, or if they add to what exceeds a quota afterwards."""
         if proposal.staged is not None:
             return STAGING_LOST
-        version, expiring, uploads = self.version, {*self._expiring}, self.uploads
+        version = self.version
+        expiring = {*self._expiring}
+        uploads = self.uploads
         used = {prefix: self._used(prefix) for prefix in self._quotas}
         outcome: int | Error = 0
         position = 0
         for position, command in enumerate(proposal.commands):  # noqa: B007 - it is needed afterwards
-            if not isinstance(outcome := self._run(index, session, command), int):
+            outcome = self._run(index, session, command)
+            if not isinstance(outcome, int):
                 break
         is_admin = self.users.may_administer(proposal.author.credential if proposal.author else 0)
         exceeded = [it for it in used if self._exceeds_quota(it, used[it], is_admin=is_admin)]
         if isinstance(outcome, int) and exceeded:
             outcome = OVER_QUOTA_KEPT if any(map(self.kept.overlaps, exceeded)) else OVER_QUOTA
             self.over_quota.add((proposal.author or ANONYMOUS).name)
-        effects, self._effects, self._exempt = self._effects, [], []
+        effects, self._effects = self._effects, []
+        self._exempt = []
         if isinstance(outcome, int):
             for effect in effects:
                 self.kept.record(effect, version + 1, self.clock_us)
             if versions := range(version + 1, self.version + 1):
                 self.transactions.append(versions)
-            self._note_lease(proposal.commands if proposal.is_transaction else ())
-            return self.version if proposal.is_transaction else outcome
-        self.version, self._expiring, self.uploads = version, expiring, uploads
+            if not proposal.is_transaction:
+                return outcome
+            self._note_lease(proposal.commands)
+            return self.version
+        self.version = version
+        self._expiring = expiring
+        self.uploads = uploads
         for name, (states, last) in self._undo.items():
             self.past[name][states - 1 :] = [last]
             self.replaced.pop(last.version, None)
@@ -402,15 +434,24 @@ class FilesModel:
         return Aborted(outcome, position) if proposal.is_transaction else outcome
 
     def _exceeds_quota(self, prefix: bytes, earlier: tuple[int, int], *, is_admin: bool) -> bool:
-        """Return whether the present proposal adds to what exceeds a quota. ``earlier`` is what `_used` said before."""
+        """Return whether the current proposal grows a prefix beyond its quota. ``earlier`` is its usage before."""
         growth = self.kept.growth([it for it in self._effects if it.name.startswith(prefix)])
-        columns = [
-            *zip(earlier, self._used(prefix), growth, self.kept.charges(prefix), self._quotas[prefix], strict=True)
-        ]
+        columns = zip(earlier, self._used(prefix), growth, self.kept.charges(prefix), self._quotas[prefix], strict=True)
+        was_exceeded = False
+        grows_beyond = False
+        for old, new, added, kept, limit in columns:  # First the bytes, then the files.
+            if not limit:
+                continue
+            before = old + kept
+            after = new + added + kept
+            if before > limit:
+                was_exceeded = True
+            if after > max(before, limit):
+                grows_beyond = True
         only_reverts = bool(self._exempt) and all(it in self._exempt for it in self._effects if it.new.version)
-        if only_reverts and (is_admin or not any(old + kept > most > 0 for old, _, _, kept, most in columns)):
+        if only_reverts and (is_admin or not was_exceeded):
             return False
-        return any(old + kept < new + added + kept > most > 0 for old, new, added, kept, most in columns)
+        return grows_beyond
 
     def _used(self, prefix: bytes) -> tuple[int, int]:
         """Return the bytes and the number of the files and multipart uploads with a prefix."""
@@ -464,7 +505,8 @@ class FilesModel:
         self.changes = {version: it for version, it in self.changes.items() if version <= self.version}  # Not undone.
         if self.kept.rules:
             self.kept.skipped += (range(self.version + 1, last),)
-        self.version, self.first_version = last, last + 1
+        self.version = last
+        self.first_version = last + 1
         self._note_moment(index)
 
     def end_session(self, session: int) -> list[int]:
@@ -482,7 +524,9 @@ class FilesModel:
 
     def _run(self, index: int, session: int, command: Command) -> int | Error:  # noqa: C901 - one case for each command
         if isinstance(command, _Change):
-            return _refusal(command, self.past[command.name][-1]) or self._change_file(index, command)
+            if error := _refusal(command, self.past[command.name][-1]):
+                return error
+            return self._change_file(index, command)
         if isinstance(command, UploadCommand):
             return self._change_upload(index, command)
         if isinstance(command, KeptCommand | c.RemoveDue):
@@ -526,45 +570,54 @@ class FilesModel:
                 self.last_forgotten = max(self.last_forgotten, min(command.last_version, self.version))
             case c.ForgetDeleted():
                 self.forgotten_deletes.update(range(command.first_version, command.last_version + 1))
+            case c.StagePiece() | c.StageBlob() | c.DropStaging() | c.CopyStaging():
+                self._change_staging(session, command)
+            case _ if not isinstance(command, _Housekeeping):
+                raise Violation(f"the log has a command that no simulated client sends: {command}")
+        return 0
+
+    def _change_staging(
+        self, session: int, command: c.StagePiece | c.StageBlob | c.DropStaging | c.CopyStaging
+    ) -> None:
+        key = session, command.staging
+        match command:
             case c.StagePiece() | c.StageBlob():
-                key = session, command.staging
                 self._staged[key] = (*self._staged.get(key, ()), command)
                 self._staged_at_us[key] = self.clock_us
             case c.DropStaging():
-                self._staged.pop((session, command.staging), None)
+                self._staged.pop(key, None)
             case c.CopyStaging():
-                if (session, command.staging) in self._staged:
-                    self._staged[session, command.target] = self._staged[session, command.staging]
-                    self._staged_at_us[session, command.target] = self.clock_us
-                if (session, command.staging) in self.expired_stagings:
-                    self.expired_stagings.add((session, command.target))
-            case _ if not isinstance(
-                command, (c.Checkpoint, c.ReportDigest, c.Compact, c.Seal, c.Unseal, c.NoteErased, c.ConfirmMemory)
-            ):
-                raise Violation(f"the log has a command that no simulated client sends: {command}")
-        return 0
+                target = session, command.target
+                if key in self._staged:
+                    self._staged[target] = self._staged[key]
+                    self._staged_at_us[target] = self.clock_us
+                if key in self.expired_stagings:
+                    self.expired_stagings.add(target)
 
     def _overwriting(self, name: bytes, new: Attributes) -> Attributes:
         """Add the attributes that survive an overwrite. Simulated clients have one valid owner, and one valid mode."""
         old = self.past[name][-1].attributes if self._keeps_access else ()
-        return tuple(sorted((dict({*old} & {("uid", "7"), ("mode", "0600")}) | dict(new)).items()))
+        surviving = dict({*old} & {("uid", "7"), ("mode", "0600")})
+        return tuple(sorted((surviving | dict(new)).items()))
 
     def _change_file(self, index: int, command: _Change) -> int:
-        name, content, old = command.name, bytes_in(command), self.past[command.name][-1]
+        name = command.name
+        content = bytes_in(command)
+        old = self.past[command.name][-1]
         exptime = getattr(command, "exptime", KEEP_EXPTIME)
         deadline_us = old.deadline_us if exptime == KEEP_EXPTIME else self._deadline(exptime)
         flags = old.flags & getattr(command, "keep_flags", old.flags) | getattr(command, "add_flags", 0)
         kept = _after_edit(old.attributes)
         match command:
             case c.Touch() | c.Fetch():
-                return self._become(
-                    index, name, attrs.evolve(old, deadline_us=deadline_us, flags=flags), old.version
-                ).version
+                touched = attrs.evolve(old, deadline_us=deadline_us, flags=flags)
+                return self._become(index, name, touched, old.version).version
             case c.Delete():
                 self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
                 return 0
             case c.Write() | c.Cas():
-                flags, kept = flags_of(command.attributes), self._overwriting(name, attributes_in(command))
+                flags = flags_of(command.attributes)
+                kept = self._overwriting(name, attributes_in(command))
             case c.Prepend():
                 content += old.content
             case c.Increment():
@@ -576,7 +629,8 @@ class FilesModel:
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
 
     def _edit(self, index: int, command: c.Patch | c.Truncate) -> int | Error:
-        old, data = self.past[command.name][-1], bytes_in(command)
+        old = self.past[command.name][-1]
+        data = bytes_in(command)
         if not old.version:
             return NOT_FOUND
         offset = command.offset if isinstance(command, c.Patch) else command.size
@@ -586,11 +640,9 @@ class FilesModel:
         content = old.content[:offset].ljust(offset, b"\0") + data + rest
         attributes = _merged(_after_edit(old.attributes), command.attributes)
         new = FileState(0, 0, content, old.deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
-        if content and (
-            max(len(old.content), len(content)) > PIECE_BYTES
-            or offset - len(old.content) > LOOSE_ZEROS_MAX
-            or old.content.startswith((*self.assembled,))
-        ):
+        is_large = max(len(old.content), len(content)) > PIECE_BYTES
+        leaves_large_gap = offset - len(old.content) > LOOSE_ZEROS_MAX
+        if content and (is_large or leaves_large_gap or old.content.startswith(tuple(self.assembled))):
             self.assembled.add(content)
         if data and offset == len(old.content):
             self._record(index, EventKind.APPEND, command.name, new, data)
@@ -621,15 +673,18 @@ class FilesModel:
         user = self._client if self.users.credentials else b""
         if isinstance(command, c.CheckUnlocked):
             is_held = self.past.get(command.name, [NEVER_WAS])[-1].is_held_lock
-            return in_use(command.name, "the holder of that lock") if is_held else self._in_use(command.name) or 0
+            if is_held:
+                return in_use(command.name, "the holder of that lock")
+            return self._in_use(command.name) or 0
         if isinstance(command, c.CheckLease):
             return self.leases.refusal(command.lease, user) or 0
         if isinstance(command, c.SetLease):
             return self.leases.set_lease(command, user, self.clock_us, self.version) or self.version
         if isinstance(command, c.ResumeLease):
             versions = {it.identity: it.version for it in self.present().values()}
-            for name, it in self.present().items():
-                versions[it.identity] = max(it.version, self.past.get(name + b"-wal", [it])[-1].version)
+            for name, file in self.present().items():
+                wal = self.past.get(name + b"-wal", [file])[-1]
+                versions[file.identity] = max(file.version, wal.version)
             return self.leases.resume(command, user, self.clock_us, self.version, versions) or self.version
         return self.leases.set_locks(command, user, exists=bool(self._locked_file(command))) or self.version
 
@@ -658,22 +713,25 @@ class FilesModel:
 
     def _set_tags(self, index: int, command: c.SetTags) -> int | Error:
         """Change the tags of a version. They belong to the version, so its past has the new ones too."""
-        name, current, tags = command.name, self.past[command.name][-1], bytes_in(command).decode()
-        file = self.kept.version_of(
-            name, current.version if command.version == ANY_VERSION else command.version, current
-        )
+        name = command.name
+        current = self.past[command.name][-1]
+        tags = bytes_in(command).decode()
+        wanted = current.version if command.version == ANY_VERSION else command.version
+        file = self.kept.version_of(name, wanted, current)
         if file is None:
             return NOT_FOUND
-        attributes = tuple(
-            sorted(pair for pair in (dict(file.attributes) | {TAGS: tags}).items() if pair != (TAGS, ""))
-        )
-        entry, self._has_new_tags = self.kept.find(name, file.version), True
+        merged = dict(file.attributes) | {TAGS: tags}
+        if not tags:
+            del merged[TAGS]
+        attributes = tuple(sorted(merged.items()))
+        entry = self.kept.find(name, file.version)
+        self._has_new_tags = True
         if file is current:
             self._become(index, name, attrs.evolve(file, attributes=attributes), file.version)
         else:
             tagged = attrs.evolve(file, attributes=attributes)
             self.kept.entries[name] = tuple(
-                it._replace(file=tagged) if it is entry else it for it in self.kept.of(name)
+                other._replace(file=tagged) if other is entry else other for other in self.kept.of(name)
             )
         for version in {file.version, entry.id if entry else file.version} & self.changes.keys():
             change = self.changes[version]
@@ -704,7 +762,8 @@ class FilesModel:
         names = self._names_with(command.name)
         moves = dict.fromkeys(names, b"")
         if isinstance(command, c.RenameAll):
-            if names and not command.merges and (existing := self._names_with(command.target)):
+            existing = self._names_with(command.target)
+            if names and existing and not command.merges:
                 return WrongVersion(self.past[existing[0]][-1].version)
             moves = {name: name.replace(command.name, command.target, 1) for name in names}
         if any(len(unescaped(target)) > 1024 for target in moves.values()):
@@ -714,30 +773,37 @@ class FilesModel:
 
     def _check_prefix(self, command: c.CheckPrefix) -> int | Error:
         names = self._names_with(command.name)
-        if command.has_files or not names:
-            return 0 if bool(names) == command.has_files else NOT_FOUND
+        if command.has_files:
+            return 0 if names else NOT_FOUND
+        if not names:
+            return 0
         # The error has the version of the first file. Those that the transaction has created come last.
         created = [name for name, (_, before) in self._undo.items() if name in names and not before.version]
-        return WrongVersion(self.past[[*(name for name in names if name not in created), *created][0]][-1].version)
+        older = [name for name in names if name not in created]
+        first = (older + created)[0]
+        return WrongVersion(self.past[first][-1].version)
 
     def _change_upload(self, index: int, command: UploadCommand) -> int | Error:
         """Execute a command for a multipart upload. Simulated clients send only valid numbers, and no attributes."""
-        key = command.target if isinstance(command, c.CopyPart) else command.name, command.upload
-        old, others = self.uploads.get(key), {other: each for other, each in self.uploads.items() if other != key}
+        name = command.target if isinstance(command, c.CopyPart) else command.name
+        key = name, command.upload
+        old = self.uploads.get(key)
+        others = {other: each for other, each in self.uploads.items() if other != key}
         if isinstance(command, c.BeginUpload):
             self.uploads = {**others, key: UploadState(self._deadline(ABANDONED_SECONDS))}
             return Invalid(Reason.UPLOAD_EXISTS) if old else 0
         if old is None:
             return NO_UPLOAD
-        self.uploads, content = others, bytes_in(command)
+        self.uploads = others
+        content = bytes_in(command)
         match command:
             case c.AbortUpload():
                 return 0
             case c.CompleteUpload():
                 parts = [old.parts.get(int(number)) for number in content.split()]
-                if not all(part and part[0] <= command.revision for part in parts):
+                if not all(part and part.revision <= command.revision for part in parts):
                     return Invalid(Reason.PART_CHANGED)
-                content = b"".join(part[1] for part in parts if part)
+                content = b"".join(part.content for part in parts if part)
                 self.assembled.add(content)
                 new = FileState(0, 0, content, 0, 0, 0, self._overwriting(command.name, ()), self._date_us)
                 if len(content) > command.size_max:
@@ -748,14 +814,14 @@ class FilesModel:
                     return error
                 content = self.past[command.name][-1].content[command.start :][: command.length]
         revision = old.revision + 1
-        upload = UploadState(
-            self._deadline(ABANDONED_SECONDS), revision, {**old.parts, command.number: (revision, content)}
-        )
+        new_parts = {**old.parts, command.number: Part(revision, content)}
+        upload = UploadState(self._deadline(ABANDONED_SECONDS), revision, new_parts)
         self.uploads = {**others, key: upload}
         return TOO_LARGE if upload.size > 2 * command.size_max else revision
 
     def _run_kept(self, index: int, command: KeptCommand | c.RemoveDue) -> int | Error:
-        kept, name = self.kept, command.name
+        kept = self.kept
+        name = command.name
         match command:
             case c.SetRule():
                 return 0 if kept.set_rule(command, self.version) else NOT_FOUND
@@ -776,7 +842,8 @@ class FilesModel:
                 return self._purge(command)
             case c.DeleteVersion():
                 entry = kept.find(name, command.id)
-                if (outcome := self._delete_version(index, command)) == 0:
+                outcome = self._delete_version(index, command)
+                if outcome == 0:
                     self._erase_one(name, entry, command.id)
                 return outcome
         if not command.version:
@@ -789,14 +856,17 @@ class FilesModel:
         return 0
 
     def _remove_if_due(self, name: bytes, version: int) -> None:
-        if (entry := self.kept.find(name, version)) and self.kept.is_due(name, entry, self.clock_us):
+        entry = self.kept.find(name, version)
+        if entry and self.kept.is_due(name, entry, self.clock_us):
             self.kept.remove(name, entry)
 
     def _copy_version(self, index: int, command: c.Revert | c.CopyVersion) -> int | Error:
-        name, current = command.name, self.past[command.name][-1]
+        name = command.name
+        current = self.past[command.name][-1]
         if current.version != command.version and name in self._undo:
-            current = self._undo[name][1]  # What the transaction has replaced isn't kept yet, but can be used.
-        if (file := self.kept.version_of(name, command.version, current)) is None:
+            _, current = self._undo[name]  # What the transaction has replaced isn't kept yet, but can be used.
+        file = self.kept.version_of(name, command.version, current)
+        if file is None:
             return NOT_FOUND
         if isinstance(command, c.Revert):
             return self._revert(index, name, file, self.past[name][-1].deadline_us)
@@ -815,19 +885,22 @@ class FilesModel:
             return Invalid(Reason.FUTURE_VERSION, (self.version,))
         if self.kept.is_skipped(command.at):
             return Invalid(Reason.SKIPPED_VERSION, (command.at,))
-        if command.at < (
-            oldest := Moment(index, self.version, self.kept).oldest(command.name, command.at, is_prefix=True)
-        ):
+        oldest = Moment(index, self.version, self.kept).oldest(command.name, command.at, is_prefix=True)
+        if command.at < oldest:
             return Gone(oldest)
-        files, before = self.files_at(command.name, command.at), self.version
+        files = self.files_at(command.name, command.at)
+        before = self.version
         changed: dict[bytes, FileState | None] = {}
         for name in sorted({*files, *self._names_with(command.name)}, key=unescaped):
-            then, now = files.get(name), self.past[name][-1]
-            if then is None or LOCK_MARK in then.attributes:
-                if now.version and not now.is_held_lock and not (then and then.is_like(now)):
-                    changed[name] = None
-            elif not (now.version and then.is_like(now)) and not now.is_held_lock:
+            then = files.get(name)
+            now = self.past[name][-1]
+            is_unchanged = now.version and then is not None and then.is_like(now)
+            if is_unchanged or now.is_held_lock:
+                continue
+            if then is not None and LOCK_MARK not in then.attributes:
                 changed[name] = then
+            elif now.version:
+                changed[name] = None
         for name in changed:
             if error := self._in_use(name):
                 return error
@@ -848,15 +921,22 @@ class FilesModel:
         return None
 
     def _purge(self, command: c.Purge) -> int | Error:
-        kept, name = self.kept, command.name
+        kept = self.kept
+        name = command.name
         if command.version == ANY_VERSION:
-            found = kept.under(name) if command.is_prefix else [(name, entry) for entry in kept.of(name)]
-            found = [each for each in found if each[1].kind is not VersionKind.CURRENT][:PURGED_AT_ONCE]
-            names = [it for it in self.past if it.startswith(name)] if command.is_prefix else [name]
-            self._erase(names if len(found) < PURGED_AT_ONCE else [], 1, self.version)
+            if command.is_prefix:
+                names = [it for it in self.past if it.startswith(name)]
+                found = kept.under(name)
+            else:
+                names = [name]
+                found = [(name, entry) for entry in kept.of(name)]
+            found = [(owner, entry) for owner, entry in found if entry.kind is not VersionKind.CURRENT][:PURGED_AT_ONCE]
+            if len(found) < PURGED_AT_ONCE:
+                self._erase(names, 1, self.version)
         else:
             entry = kept.find(name, command.version)
-            if 0 < self.past[name][-1].version == (entry.version if entry else command.version):
+            version = entry.version if entry else command.version
+            if version and version == self.past[name][-1].version:
                 return Invalid(Reason.IS_CURRENT)
             if entry is None and not 0 < command.version < self.version:
                 return NOT_FOUND
@@ -876,22 +956,26 @@ class FilesModel:
         """Purge the history of some files from one version to another, except for their current versions."""
         self.kept.purged |= {
             version
-            for version, it in self.changes.items()
-            if first <= version <= last and it.name in names
-            if it.left.version not in (0, self.past[it.name][-1].version)
+            for version, change in self.changes.items()
+            if first <= version <= last and change.name in names
+            if change.left.version not in (0, self.past[change.name][-1].version)
         }
 
     def _delete_version(self, index: int, command: c.DeleteVersion) -> int | Error:
         """Remove a version or a marker. If it was the latest, the entry before it takes its place."""
-        kept, name, file = self.kept, command.name, self.past[command.name][-1]
+        kept = self.kept
+        name = command.name
+        file = self.past[command.name][-1]
         if entry := kept.find(name, command.id):
             kept.purge(name, entry)
             if entry.until:
                 return 0
-        elif not 0 < file.version == command.id:
+        elif not file.version or file.version != command.id:
             return NOT_FOUND
         kept.charge_old_name(file)
-        if kept.of(name) and (previous := kept.of(name)[-1].file):
+        remaining = kept.of(name)
+        previous = remaining[-1].file if remaining else None
+        if previous:
             restored = attrs.evolve(previous, deadline_us=0, renamed_us=self._date_us, made_by=0)
             self._link(index, name, restored, is_moved=False)
         elif file.version:
@@ -919,12 +1003,14 @@ class FilesModel:
         free = {
             arriving[new].version
             for old, new in moves.items()
-            if new in arriving and self.kept.share_rule(old, new)
-            if all(
-                new.startswith(prefix) for prefix, most in self._quotas.items() if any(most) and old.startswith(prefix)
-            )
+            if new in arriving and self.kept.share_rule(old, new) and self._stays_under_quotas(old, new)
         }
         self._effects = [it._replace(is_renamed=True) if it.old.version in free else it for it in self._effects]
+
+    def _stays_under_quotas(self, old: bytes, new: bytes) -> bool:
+        """Return whether every quota that covers a file's old name also covers its new name."""
+        prefixes = [prefix for prefix, limits in self._quotas.items() if any(limits) and old.startswith(prefix)]
+        return all(new.startswith(prefix) for prefix in prefixes)
 
     def _deadline(self, exptime: int) -> int:
         return self.clock_us + exptime * 1_000_000 if exptime > 0 else 0
@@ -948,7 +1034,12 @@ def batch_in(payload: bytes) -> tuple[list[Proposal], int]:
     if not payload:
         return [], 0
     batch = decode_batch(BytesIO(payload), SUPPORTED_VERSION)
-    proposals = [each for item in batch for each in ([item] if isinstance(item, Proposal) else item.proposals())]
+    proposals = []
+    for item in batch:
+        if isinstance(item, Proposal):
+            proposals.append(item)
+        else:
+            proposals.extend(item.proposals())
     return proposals, batch.date_us
 
 
@@ -957,12 +1048,13 @@ def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
 
 
 def _after_edit(attributes: Attributes) -> Attributes:
-    return tuple((key, text) for key, text in attributes if key != "mtime" and key[:9] != "checksum-")
+    return tuple((key, text) for key, text in attributes if key != "mtime" and not key.startswith("checksum-"))
 
 
 def _merged(old: Attributes, changes: Attributes) -> Attributes:
-    unchanged = [pair for pair in old if pair[0] not in dict(changes)]
-    return tuple(sorted(unchanged + [pair for pair in changes if pair[1]]))
+    unchanged = [(key, text) for key, text in old if key not in dict(changes)]
+    changed = [(key, text) for key, text in changes if text]
+    return tuple(sorted(unchanged + changed))
 
 
 def _written_by(command: Command) -> tuple[bytes, ...]:
@@ -973,9 +1065,9 @@ def _written_by(command: Command) -> tuple[bytes, ...]:
         return (command.name,)
     if isinstance(command, c.Copy | c.CopyPart | c.CopyVersion):
         return (command.target,)
-    return (
-        (command.name,) if isinstance(command, _Change | c.DeleteAll | c.SetTags | UploadCommand | KeptCommand) else ()
-    )
+    if isinstance(command, _Change | c.DeleteAll | c.SetTags | UploadCommand | KeptCommand):
+        return (command.name,)
+    return ()
 
 
 def _refusal(command: _Change | c.Check, old: FileState) -> Error | None:
@@ -987,4 +1079,6 @@ def _refusal(command: _Change | c.Check, old: FileState) -> Error | None:
         return WrongVersion(old.version)
     if isinstance(command, (c.Append, c.Extend, c.Prepend)):
         return TOO_LARGE if len(old.content) + len(bytes_in(command)) > command.size_max else None
-    return Invalid(Reason.NOT_A_NUMBER) if isinstance(command, c.Increment) and not old.is_number else None
+    if isinstance(command, c.Increment) and not old.is_number:
+        return Invalid(Reason.NOT_A_NUMBER)
+    return None

@@ -1,4 +1,4 @@
-"""A simulated server. Its disk and its clock last; everything else is made anew each time it starts.
+"""A simulated server. Its disk and its clock survive a restart; everything else is recreated.
 
 A server acts only through :meth:`SimulatedServer.soon` and ``at``, and when messages or requests arrive. While it is
 paused, computing, or waiting for its disk, whatever arrives is kept for later, as a kernel does for a process. Actions
@@ -129,7 +129,8 @@ class WatchedChanges(PendingChanges):
 
     def _encode(self, batch: ChangeBatch) -> bytes:
         payload = super()._encode(batch)
-        if (date_us := batch_in(payload)[1]) and not self._wall_clocks.is_about_now(date_us):
+        _, date_us = batch_in(payload)
+        if date_us and not self._wall_clocks.is_about_now(date_us):
             raise Violation(f"a batch has the date {date_us} at {self._wall_clocks.true_us()}")
         return payload
 
@@ -142,7 +143,10 @@ class WatchedChanges(PendingChanges):
 def _meaning(proposal: Proposal) -> tuple[object, ...]:
     """Return a proposal without the differences between its forms in the log."""
     commands = [*map(in_one_piece, proposal.commands)]
-    staged = proposal.staged and (proposal.staged.number, proposal.is_transaction and proposal.staged.sizes)
+    staged = None
+    if proposal.staged is not None:
+        sizes = proposal.staged.sizes if proposal.is_transaction else None
+        staged = proposal.staged.number, sizes
     return commands, proposal.once, proposal.is_transaction, proposal.author or ANONYMOUS, staged
 
 
@@ -196,9 +200,11 @@ class WatchedMachine:
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result] | None:
         """See Machine. Some runs pause after every few files, and each server does so in other places."""
-        work_us, meter = self._server.apply_us, self._store.meter
+        work_us = self._server.apply_us
+        meter = self._store.meter
         if self._server.environment.options.halfway:
-            meter.slice_files, meter.slice_steps = 1 + self._server.server_id % 3, 300
+            meter.slice_files = 1 + self._server.server_id % 3
+            meter.slice_steps = 300
         if self._store.is_halfway:  # Smaller slices don't make the same batch more work.
             work_us = work_us * meter.slice_files // USUAL_SLICE_FILES
         self._server.work_us += work_us
@@ -220,12 +226,12 @@ class WatchedMachine:
         return results
 
     def _damage_checkpoint(self) -> None:
-        server, checkpoint = self._server, self._store.checkpoint
+        server = self._server
+        checkpoint = self._store.checkpoint
         if checkpoint is not None and checkpoint.name == server.checkpoint_to_damage:
             server.checkpoint_to_damage = None
-            server.damaged_views[checkpoint.name] = view = DamagedView(
-                checkpoint.view, server.rng, self._consistency.blob_bytes
-            )
+            view = DamagedView(checkpoint.view, server.rng, self._consistency.blob_bytes)
+            server.damaged_views[checkpoint.name] = view
             self._store.checkpoint = attrs.evolve(checkpoint, view=cast("Any", view))
 
     def pack_results(self, results: Sequence[Result]) -> bytes:
@@ -414,19 +420,21 @@ class SimulatedServer:
 
     def hello(self) -> handshake.Hello:
         """Return what it says about clusters in its handshakes."""
-        ended = " ".join(map(str, [*self.node.replica.predecessors, *[self.cluster_id] * self.is_replaced]))
+        ended_ids = list(self.node.replica.predecessors)
+        if self.is_replaced:
+            ended_ids.append(self.cluster_id)
+        ended = " ".join(map(str, ended_ids))
         return handshake.Hello(cluster="", server_id=self.server_id, cluster_id=self.cluster_id, ended_clusters=ended)
 
     def peers_in_reach(self) -> list[SimulatedServer]:
         """Return the members of its cluster with which it could complete a handshake now."""
-        environment, members = self.environment, self.node.raft.configuration.members
-        return [
-            other
-            for other in self.others_up()
-            if other.server_id in members
-            and max(self.ready_us, other.ready_us) <= environment.loop.now_us
-            and not environment.network.cut & {(self.server_id, other.server_id), (other.server_id, self.server_id)}
-        ]
+        members = self.node.raft.configuration.members
+        return [other for other in self.others_up() if other.server_id in members and self._can_reach(other)]
+
+    def _can_reach(self, other: SimulatedServer) -> bool:
+        both_are_ready = max(self.ready_us, other.ready_us) <= self.environment.loop.now_us
+        links = {(self.server_id, other.server_id), (other.server_id, self.server_id)}
+        return both_are_ready and links.isdisjoint(self.environment.network.cut)
 
     def meet(self, other: SimulatedServer) -> None:
         """Hear a server's hello. If that ends the cluster, tell the peers and stop."""
@@ -582,29 +590,36 @@ class SimulatedServer:
         else:
             self.disk.spent_us = 0
             self.up = True
-            dating = partial(self.backend.date_exchange.run, self._log)
-            others = (dating, self._run_turns, self._run_ticks, self._leave_when_removed)
-            comparing = (
-                (self.backend.comparison.run, self._stop_if_different) if self.environment.load.verifiers else ()
-            )
-            reclaimer = Reclaimer(self.store, self.node, self.runtime, self._log, self.blobs.has_migrated)
-            content = (*self.blobs.tasks(), *(reclaimer.tasks() if self.environment.load.big else ()))
-            pruner = pruner_for(self.service, self.node, self.runtime, self.backend.date)
-            eraser = Eraser(self.store, self.node, self.storage, self.runtime, self._log)
-            pruning = (pruner.run, eraser.run) if self.environment.load.keepers else ()
-            compactor = Compactor(
-                self.service, self.runtime.signal, self.runtime.sleep, lambda: self.node.is_up_to_date_leader
-            )
-            if self.server_id % 2:  # The other servers sort only what their searches need, and have to agree.
-                content += (partial(index_history, self.store, self.runtime.sleep),)
-            if self.environment.load.edits:
-                content += (compactor.run,)
-            if self.environment.load.medium:
-                memory_bytes = self.environment.options.blobs.memory_bytes
-                content += sealing_job_for(self.store, self.node, self.blobs, self.runtime, memory_bytes).tasks()
-            for task in (*self.node.tasks(), *content, self.backend.watch, *others, *comparing, *pruning):
-                self.runtime.start(task)
+            self._start_tasks()
             self._report_start()
+
+    def _start_tasks(self) -> None:
+        """Start the background tasks that this run's load needs. Their order affects what a seed does."""
+        load = self.environment.load
+        reclaimer = Reclaimer(self.store, self.node, self.runtime, self._log, self.blobs.has_migrated)
+        pruner = pruner_for(self.service, self.node, self.runtime, self.backend.date)
+        eraser = Eraser(self.store, self.node, self.storage, self.runtime, self._log)
+        compactor = Compactor(
+            self.service, self.runtime.signal, self.runtime.sleep, lambda: self.node.is_up_to_date_leader
+        )
+        tasks = [*self.node.tasks(), *self.blobs.tasks()]
+        if load.big:
+            tasks += reclaimer.tasks()
+        if self.server_id % 2:  # The other servers sort only what their searches need, and have to agree.
+            tasks.append(partial(index_history, self.store, self.runtime.sleep))
+        if load.edits:
+            tasks.append(compactor.run)
+        if load.medium:
+            memory_bytes = self.environment.options.blobs.memory_bytes
+            tasks += sealing_job_for(self.store, self.node, self.blobs, self.runtime, memory_bytes).tasks()
+        exchange_dates = partial(self.backend.date_exchange.run, self._log)
+        tasks += [self.backend.watch, exchange_dates, self._run_turns, self._run_ticks, self._leave_when_removed]
+        if load.verifiers:
+            tasks += [self.backend.comparison.run, self._stop_if_different]
+        if load.keepers:
+            tasks += [pruner.run, eraser.run]
+        for task in tasks:
+            self.runtime.start(task)
 
     def _wall_clock(self) -> Callable[[], int]:
         """Return the wall clock for this boot. It is only wrong where the product promises to notice that."""
@@ -614,7 +629,8 @@ class SimulatedServer:
             return self.store.dates.date_us > 0 and bool(environment.options.faults or environment.load.keepers)
 
         # Runs without faults are scenarios, which may change the members by themselves.
-        faults, model = {*environment.options.faults}, environment.consistency.model
+        faults = {*environment.options.faults}
+        model = environment.consistency.model
         keeps_members = bool(faults) and not faults & {FaultKind.MEMBERS, FaultKind.RECOVERY}
         is_outvoted = keeps_members and environment.options.servers >= 3 and model.date_offset_us is not None
         return environment.wall_clocks.boot(self.server_id, is_outvoted=is_outvoted, may_jump=may_jump)
@@ -635,7 +651,8 @@ class SimulatedServer:
         self.crash("left the cluster", power_cut=False)
 
     def _report_start(self) -> None:
-        environment, raft = self.environment, self.node.raft
+        environment = self.environment
+        raft = self.node.raft
         environment.tell("start", self._name, f"run {self.boots}")
         environment.watcher.started(environment.loop.now_us, self.server_id)
         self.cluster.raft_checker.started(raft)
@@ -774,9 +791,14 @@ class SimulatedServer:
         assert not self.up, "it runs"
         self.disk = self.make_disk(self.rng.randrange(1 << 32))
         self.blob_files = BlobFiles(self)
-        self.has_rot, self.has_new_disk, self._is_new = False, True, False
-        self.has_left, self.is_replaced, self.retired = False, False, None
-        self.cluster, self._cluster_id = self.environment.cluster, 0
+        self.has_rot = False
+        self.has_new_disk = True
+        self._is_new = False
+        self.has_left = False
+        self.is_replaced = False
+        self.retired = None
+        self.cluster = self.environment.cluster
+        self._cluster_id = 0
 
     def read_log(self) -> Log:
         """Return the whole log up to the last entry on its disk."""
@@ -808,7 +830,8 @@ class SimulatedServer:
 
     def enter(self, cluster: Cluster, cluster_id: int) -> None:
         """Belong to the new cluster that was made of its files."""
-        self.cluster, self._cluster_id = cluster, cluster_id
+        self.cluster = cluster
+        self._cluster_id = cluster_id
 
     def old_bytes(self) -> list[tuple[Path, int]]:
         """Return the files that may rot, and how many bytes of each are older than the last saves."""
@@ -911,7 +934,8 @@ class SimulatedServer:
         environment = self.environment
         if event == "leader":
             raft = self.node.raft
-            self.has_known_leader |= raft.leader_id is not None
+            if raft.leader_id is not None:
+                self.has_known_leader = True
             environment.events["elected"] += raft.is_leader
             environment.watcher.follows(
                 environment.loop.now_us, self.server_id, raft.role, raft.current_term, raft.leader_id
@@ -971,7 +995,8 @@ class SimulatedServer:
             self._busy_ticks = 0
 
     def _reply(self, connection: AnyConnection, *, may_pause: bool = True) -> None:
-        if (client := self._clients.get(connection)) is None:
+        client = self._clients.get(connection)
+        if client is None:
             return
         if connection.output.is_lost:
             self.environment.events["shed"] += 1
@@ -989,9 +1014,11 @@ class SimulatedServer:
     def _is_unread(self, connection: AnyConnection) -> bool:
         """Return whether the client pauses, and perhaps let it begin to."""
         draw_us = self.reading_pauses.get(connection)
-        if draw_us and connection not in self._unread and connection.output.buffers and (pause_us := draw_us()):
-            self._unread.add(connection)
-            self.at(self.environment.loop.now_us + pause_us, partial(self._end_pause, connection))
+        if draw_us and connection not in self._unread and connection.output.buffers:
+            pause_us = draw_us()
+            if pause_us:
+                self._unread.add(connection)
+                self.at(self.environment.loop.now_us + pause_us, partial(self._end_pause, connection))
         return connection in self._unread
 
     def _end_pause(self, connection: AnyConnection) -> None:
