@@ -7,7 +7,8 @@ from pathlib import Path
 
 def write_part(page: Path, name: str, text: str) -> None:
     """Replace a part of a page. If the page doesn't have it, add it at the end."""
-    begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
+    begin = f"<!-- {name}: begin -->"
+    end = f"<!-- {name}: end -->"
     content = page.read_text(encoding="utf-8") if page.exists() else ""
     block = f"{begin}\n{text}\n{end}"
     before, found, rest = content.partition(begin)

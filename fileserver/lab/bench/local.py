@@ -90,7 +90,8 @@ def other_server(command: Sequence[str], host_option: str) -> Iterator[tuple[Add
         return False
 
     with ExitStack() as stack:
-        address, nowhere = reserve_address(stack), subprocess.DEVNULL
+        address = reserve_address(stack)
+        nowhere = subprocess.DEVNULL
         command = [*command, host_option, address.host, "--port", str(address.port)]
         process = stack.enter_context(subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere))
         stack.callback(process.terminate)

@@ -105,7 +105,8 @@ def _latency(points: Sequence[Point], seconds_max: float) -> Iterator[str]:
     """Draw the lower panel."""
     seen = [point for point in points if point.operations]
     ticks = logarithmic_ticks([value / 1000 for point in seen for value in (point.p50_us, point.p99_us)])
-    low, high = math.log10(ticks[0]), math.log10(ticks[-1])
+    low = math.log10(ticks[0])
+    high = math.log10(ticks[-1])
     panel = _Panel(
         TOP + PANEL_HEIGHT + BETWEEN, seconds_max, lambda value: (math.log10(max(value, ticks[0])) - low) / (high - low)
     )
@@ -134,7 +135,8 @@ def _runs(points: Sequence[Point]) -> Iterator[list[Point]]:
 
 
 def _axes(panel: _Panel, ticks: Sequence[float], names: Sequence[str]) -> Iterator[str]:
-    right, bottom = WIDTH - RIGHT, panel.top + PANEL_HEIGHT
+    right = WIDTH - RIGHT
+    bottom = panel.top + PANEL_HEIGHT
     for tick, name in zip(ticks, names, strict=True):
         y = f"{panel.y(tick):.1f}"
         yield f'<line class="grid" x1="{LEFT}" x2="{right}" y1="{y}" y2="{y}"/>'

@@ -61,7 +61,8 @@ class SecureCluster:
     @contextmanager
     def line(self) -> Iterator[Callable[..., list[Reply]]]:
         """Yield a function that sends a few thousand requests at most to the leader, and returns their replies."""
-        address, buffer = self.address("client"), ReplyBuffer()
+        address = self.address("client")
+        buffer = ReplyBuffer()
 
         def ask(*requests: bytes) -> list[Reply]:
             connection.sendall(b"".join(requests))
@@ -139,9 +140,11 @@ def secure_cluster(servers: int, directory: Path, **settings: Any) -> Iterator[S
     """Run a cluster without files in a ``with`` block; see `local_servers`. Raises NotReady and ClientError."""
     settings |= {"tls": LOCAL_TLS, "request_timeout_us": PATIENCE_SECONDS * 1_000_000}
     with local_servers(servers, directory, **settings) as cluster:
-        tls, leader = ssl.create_default_context(cafile=directory / LOCAL_TLS["ca"]), cluster.leader()
+        tls = ssl.create_default_context(cafile=directory / LOCAL_TLS["ca"])
+        leader = cluster.leader()
         operator = "operator", (cluster.directory_of(leader) / "operator-token").read_text().strip()
         with Client([cluster.config.server(leader).client], tls=tls, auth=operator) as client:
-            token, key = client.users.add(USER, admin=[""]), client.users.new_key(USER)
+            token = client.users.add(USER, admin=[""])
+            key = client.users.new_key(USER)
             client.users.remove("anyone")
         yield SecureCluster(cluster, tls, token, key)

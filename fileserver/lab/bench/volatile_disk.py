@@ -70,7 +70,8 @@ class VolatileDisk:
 @contextmanager
 def volatile_disk(directory: Path, size_bytes: int) -> Iterator[VolatileDisk]:
     """Provide an empty disk, with its image and its mount point in a directory. Raises OSError."""
-    image, path = directory / "disk.img", directory / "disk"
+    image = directory / "disk.img"
+    path = directory / "disk"
     path.mkdir()
     with image.open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, size_bytes)

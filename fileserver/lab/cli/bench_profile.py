@@ -76,7 +76,8 @@ def profile(
             name = f"{case.name}, {server.role}"
             samples = server.stacks.total()
             rows.append((name, f"{case.per_second:,.0f}", f"{100 * server.on_processor:.0f}%", f"{samples:,}"))
-            table, tree = functions(server.stacks), "\n".join(call_tree(server.stacks))
+            table = functions(server.stacks)
+            tree = "\n".join(call_tree(server.stacks))
             sections.append(f"### {name}\n\n{table.markdown()}\n\n```\n{tree}\n```")
             print(f"\n{name}\n")
             show_tables(table)

@@ -98,7 +98,8 @@ def _versions_against_real_time(operations: Sequence[Operation]) -> Iterator[str
         if isinstance(operation.outcome, Deleted):
             shown = floor_at_call[number] + 1
         if shown is not None and shown > floor:
-            floor, witness = shown, operation
+            floor = shown
+            witness = operation
 
 
 def _phantoms(operations: Sequence[Operation]) -> Iterator[str]:

@@ -176,13 +176,15 @@ def _expected(action: Action) -> int:
 
 def _entry(operation: Operation, index: int) -> Entry:
     """Return an operation with what it shows about versions."""
-    action, outcome = operation.action, operation.outcome
+    action = operation.action
+    outcome = operation.outcome
     makes = observes = 0
     match outcome:
         case Written(version) if isinstance(action, Touch):
             observes = version
         case Written(version):
-            makes, observes = version, _expected(action)
+            makes = version
+            observes = _expected(action)
         case Deleted():
             observes = _expected(action)
         case Found(version) | VersionMismatch(version):

@@ -194,8 +194,10 @@ class Search:
             self._unknown_used |= 1 << entry.index
             self._unknown_used_of[self._class_of[id(entry)]] += 1
             return
-        before, after = self._previous[entry.index], self._next[entry.index]
-        self._next[before], self._previous[after] = after, before
+        before = self._previous[entry.index]
+        after = self._next[entry.index]
+        self._next[before] = after
+        self._previous[after] = before
         self._known_left -= 1
         self._made += entry.makes > 0
         if entry.observes:
@@ -241,7 +243,8 @@ class Search:
 
     def _enabled(self) -> tuple[list[Entry], int]:
         """Return the known operations that can come next by real time, and the first return of those that remain."""
-        known, following = self._history.known, self._next
+        known = self._history.known
+        following = self._next
         enabled = []
         first_return_us = NEVER_US
         index = following[-1]

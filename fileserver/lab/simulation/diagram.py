@@ -227,7 +227,8 @@ CLIENT_LANE = 42
 LOST_AFTER = 70
 """How far the arrow of a lost message goes: not to any lane."""
 PIXELS_PER_EVENT = 4
-HEIGHT_MIN, HEIGHT_MAX = 800, 40_000
+HEIGHT_MIN = 800
+HEIGHT_MAX = 40_000
 PIXELS_BETWEEN_TICKS = 60
 PIXELS_BETWEEN_NAMES = 600
 LABEL_HEIGHT = 11
@@ -269,7 +270,8 @@ class _Scale:
 def draw(recording: Recording, title: str, servers: int, clients: int) -> str:
     """The whole page for a recording that is finished."""
     assert recording.to_us is not None, "the recording isn't finished"
-    from_us, to_us = recording.from_us, max(recording.to_us, recording.from_us + 1)
+    from_us = recording.from_us
+    to_us = max(recording.to_us, recording.from_us + 1)
     events = len(recording.flights) + len(recording.exchanges)
     height = min(max(events * PIXELS_PER_EVENT, HEIGHT_MIN), HEIGHT_MAX)
     scale = _Scale(from_us, to_us, height, servers)
@@ -330,13 +332,15 @@ def _ticks(scale: _Scale, width: float) -> Iterator[str]:
 
 def _cut(scale: _Scale, cut: Cut) -> str:
     links = ", ".join(f"{sender} to {receiver}" for sender, receiver in sorted(cut.links))
-    top, bottom = scale.y(cut.from_us), scale.y(cut.to_us)
+    top = scale.y(cut.from_us)
+    bottom = scale.y(cut.to_us)
     place = f'x="{LEFT}" y="{top:.1f}" width="{SERVER_LANE * scale.servers}" height="{max(bottom - top, 1):.1f}"'
     return _titled("rect", f"cut from {_ms(cut.from_us)} to {_ms(cut.to_us)}: {links}", f'class="cuts" {place}')
 
 
 def _span(scale: _Scale, span: Span) -> str:
-    top, bottom = scale.y(span.from_us), scale.y(span.to_us)
+    top = scale.y(span.from_us)
+    bottom = scale.y(span.to_us)
     x = scale.server(span.server_id)
     what = f"server {span.server_id} {span.condition.value}: {span.what}, {_ms(span.from_us)} to {_ms(span.to_us)}"
     half = 14 if span.condition is Condition.LEADING else 9
@@ -349,13 +353,17 @@ def _span(scale: _Scale, span: Span) -> str:
 
 def _flight(scale: _Scale, flight: Flight) -> str:
     kind, what = _kind_and_words(flight.message)
-    x1, x2 = scale.server(flight.sender), scale.server(flight.receiver)
-    y1, y2 = scale.y(flight.left_us), scale.y(flight.ended_us)
+    x1 = scale.server(flight.sender)
+    x2 = scale.server(flight.receiver)
+    y1 = scale.y(flight.left_us)
+    y2 = scale.y(flight.ended_us)
     lost = ""
     took = f"left {_ms(flight.left_us)}, took {(flight.ended_us - flight.left_us) / 1_000:.1f} ms"
     if flight.is_lost:
         x2 = x1 + LOST_AFTER * (1 if x2 > x1 else -1)
-        y2, lost, took = max(y2, y1 + 2), " lost", f"lost, left {_ms(flight.left_us)}"
+        y2 = max(y2, y1 + 2)
+        lost = " lost"
+        took = f"lost, left {_ms(flight.left_us)}"
     place = f'x1="{x1:.0f}" y1="{y1:.1f}" x2="{x2:.0f}" y2="{y2:.1f}"'
     arrow = f'marker-end="url(#{"x" if flight.is_lost else "to"}-{kind})"'
     return _titled(
@@ -364,7 +372,8 @@ def _flight(scale: _Scale, flight: Flight) -> str:
 
 
 def _exchange(scale: _Scale, exchange: Exchange) -> str:
-    top, bottom = scale.y(exchange.from_us), scale.y(exchange.to_us)
+    top = scale.y(exchange.from_us)
+    bottom = scale.y(exchange.to_us)
     took = f"{_ms(exchange.from_us)}, took {(exchange.to_us - exchange.from_us) / 1_000:.1f} ms"
     place = f'x="{scale.client(exchange.client) - 6:.0f}" y="{top:.1f}" width="12" height="{max(bottom - top, 2):.1f}"'
     return _titled("rect", f"{exchange.what} ({took})", f'class="clients {exchange.end.value}" {place}')

@@ -304,7 +304,8 @@ class RunOptions:
 
     def reconfigured(self, rng: Random, *, has_large_state: bool) -> RunOptions:
         """Draw other values for what an operator can set in cluster.json."""
-        raft, faster = self.raft, rng.choice((1, 2))
+        raft = self.raft
+        faster = rng.choice((1, 2))
         return attrs.evolve(
             self,
             history_bytes=rng.choice((0, 0, 500, self.history_bytes)),

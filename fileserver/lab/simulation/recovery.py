@@ -286,12 +286,15 @@ def _filled_bytes(content: bytearray) -> int:
 def _bytes_between_snapshots(server: SimulatedServer) -> int:
     """Return the size of the entries that are kept in case the newest snapshot is damaged."""
     names = server.disk.names(server.directory)
-    *_, index, newest = 0, 0, *sorted(int(name.split("-")[1]) for name in names if name.endswith(".snap"))
+    snapshots = sorted(int(name.split("-")[1]) for name in names if name.endswith(".snap"))
+    newest = snapshots[-1] if snapshots else 0
+    index = snapshots[-2] if len(snapshots) > 1 else 0
     size_bytes = 0
     try:
         while index < newest:
             entries = server.storage.read_entries(index + 1, newest)
-            index, size_bytes = index + len(entries), size_bytes + sum(map(len, entries))
+            index += len(entries)
+            size_bytes += sum(map(len, entries))
     except EntriesGone:
         pass  # The newest one was received.
     except LogCorrupt:
@@ -327,7 +330,9 @@ def _had_last_copy(server: SimulatedServer, blob_id: BlobId) -> bool:
 
 def _wrong_blobs(server: SimulatedServer) -> str | None:
     """Return what is wrong with a server's blobs, or None. A snapshot of its state says which it should have."""
-    table, names, who = server.store.sealer.table, server.blob_files.names(), f"server {server.server_id}"
+    table = server.store.sealer.table
+    names = server.blob_files.names()
+    who = f"server {server.server_id}"
     if not (names or table.ids()):
         return None
     restore = Store().begin_restore()

@@ -153,7 +153,10 @@ class S3Connection:
             if self._http.our_state is not h11.IDLE:
                 self._http.start_next_cycle()  # This fails if the last response has closed the connection.
             await self._stream.send_all(b"".join(self._http.send(event) or b"" for event in request))
-            while not isinstance(event := self._http.next_event(), h11.EndOfMessage):
+            while True:
+                event = self._http.next_event()
+                if isinstance(event, h11.EndOfMessage):
+                    break
                 if event is not h11.NEED_DATA:
                     events.append(event)
                 elif piece := await self._stream.receive_some(_RECEIVE_BYTES):

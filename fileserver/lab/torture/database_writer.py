@@ -41,7 +41,8 @@ def _commit(database: sqlite3.Connection) -> None:
     database.execute("UPDATE counter SET number = ?", (number,))
     database.execute("INSERT INTO commits VALUES (?, ?, randomblob(500))", (number, key))
     for _ in range(3):
-        padding, older = random.randbytes(random.randrange(6000)), random.randint(1, number)
+        padding = random.randbytes(random.randrange(6000))
+        older = random.randint(1, number)
         database.execute("UPDATE commits SET padding = ? WHERE number = ?", (padding, older))
     database.execute("COMMIT")
     os.write(sys.stdout.fileno(), f"{number} {key}\n".encode())

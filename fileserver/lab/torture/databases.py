@@ -114,7 +114,8 @@ def torture_databases(
                 database.executescript(f"PRAGMA journal_mode = {mode}; {database_writer.SCHEMA}")
         with ExitStack() as writers:
             _await_commits(machines, writers)
-            end, faults = time.monotonic() + seconds, 0
+            end = time.monotonic() + seconds
+            faults = 0
             while time.monotonic() < end:
                 time.sleep(dice.uniform(*_CALM_SECONDS))
                 faults += 1
@@ -129,11 +130,14 @@ def torture_databases(
 def _make_fault(
     cluster: LocalCluster, machine: _Machine, dice: random.Random, tell: Callable[[str], None], *, is_outage: bool
 ) -> None:
-    seconds, kills = dice.choice(_FAULT_SECONDS), dice.random() < 1 / 2
-    verb, leader = "killing" if kills else "pausing", cluster.leader()
+    seconds = dice.choice(_FAULT_SECONDS)
+    kills = dice.random() < 1 / 2
+    verb = "killing" if kills else "pausing"
+    leader = cluster.leader()
     servers = dice.choice([(), (), (), (leader,), (dice.choice(cluster.ids),), cluster.ids])
     if is_outage:
-        servers, seconds = cluster.ids, dice.choice(_OUTAGE_SECONDS)
+        servers = cluster.ids
+        seconds = dice.choice(_OUTAGE_SECONDS)
     if not servers:
         tell(f"{verb} mount {machine.path.name} for {seconds:g} s")
         machine.mount.send_signal(signal.SIGKILL if kills else signal.SIGSTOP)

@@ -16,7 +16,9 @@ from pathlib import Path
 from fileserver.lab.system_tools import run_tool
 
 _PAGE = struct.Struct("=QqQ")
-_DELAY_AT, _CLOCK_AT, _SLOWED_AT = 0, 8, 16
+_DELAY_AT = 0
+_CLOCK_AT = 8
+_SLOWED_AT = 16
 
 
 def build_library(directory: Path) -> Path | None:

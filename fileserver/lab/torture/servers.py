@@ -95,7 +95,8 @@ class Servers(LocalCluster):
 
     def _spawn(self, server_id: int) -> Process:
         self.expected_to_end.discard(server_id)
-        notes, environment = self._notes(server_id), {**os.environ, **self.controls[server_id].environment()}
+        notes = self._notes(server_id)
+        environment = {**os.environ, **self.controls[server_id].environment()}
         with (notes / "output").open("ab") as output, self._network.network_of(server_id):
             return spawn_server(notes / CONFIG_NAME, server_id, self.directory_of(server_id), output, env=environment)
 

@@ -47,8 +47,9 @@ _PADDING_BYTES_MAX = 120
 _LARGE_EVERY = 150
 _LARGE_BYTES = (132_000, 300_000)
 """Enough for servers to keep it in a file of its own."""
-_CONTESTED_S3, _CONTESTED_LINE = 0.7, 0.1
-"""The share of requests for the file whose ETag was seen last. Otherwise conditions would rarely hold, or race."""
+# The share of requests for the file whose ETag was seen last. Otherwise conditions would rarely hold, or race.
+_CONTESTED_S3 = 0.7
+_CONTESTED_LINE = 0.1
 
 
 @attrs.define(slots=True)
@@ -120,9 +121,11 @@ class Workload:
         elif isinstance(outcome, NotFound):
             file.version = 0
         elif isinstance(outcome, Got):
-            file.digest, self._contested = outcome.digest, file.name
+            file.digest = outcome.digest
+            self._contested = file.name
         elif isinstance(outcome, Done) and isinstance(operation.action, PutObject):
-            file.digest, self._contested = digest_of(operation.action.contents), file.name
+            file.digest = digest_of(operation.action.contents)
+            self._contested = file.name
         elif outcome is None and not isinstance(operation.action, Read | Stat | GetObject):
             file.unknown += 1
             if file.unknown >= UNKNOWN_MAX:

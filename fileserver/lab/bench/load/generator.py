@@ -369,7 +369,8 @@ class _Generator:
 
     def _finish(self) -> None:
         """Record what is known only at the end."""
-        outcome, meter = self._outcome, self._meter
+        outcome = self._outcome
+        meter = self._meter
         assert meter is not None, "the warm-up is over"
         outcome.server_cpu_us = meter.servers_us()
         outcome.generator_cpu_us = meter.own_us()

@@ -47,13 +47,15 @@ def measure_backups(
     with local_servers(servers, directory / "data") as cluster:
         address = cluster.config.server(cluster.leader()).client
         fs = sys.executable, "-m", "fileserver.cli.fs", "--servers", str(address)
-        backups, copy = directory / "backups", directory / "copy"
+        backups = directory / "backups"
+        copy = directory / "copy"
         backup = *fs, "backup", "--into", str(backups)
         tell(f"writing {files:,} files")
         _write(address, range(files), size)
         await_settled(cluster, _SETTLING_SECONDS)
         tell("making backups")
-        first, unchanged = _cost_of(*backup), _cost_of(*backup)
+        first = _cost_of(*backup)
+        unchanged = _cost_of(*backup)
         rows = [
             ("first backup", str(first)),
             ("backup without changes", str(unchanged)),
@@ -64,7 +66,8 @@ def measure_backups(
             get = _cost_of(*fs, "get", "files/", str(copy))
             rsync = _cost_of("rsync", "-a", f"--link-dest={copy.absolute()}", f"{copy}/", str(directory / "linked"))
             _write(address, range(0, files, 100), size)
-            transferred, added = _transferred_by(backup), _added_bytes(backups / LATEST)
+            transferred = _transferred_by(backup)
+            added = _added_bytes(backups / LATEST)
             shutil.rmtree(backups)
             rows += [
                 ("get", f"{get}; the first backup takes {first.seconds / get.seconds:.2f} times as long"),
@@ -89,7 +92,9 @@ def _write(address: Address, numbers: Iterable[int], size: int) -> None:
 
 def _cost_of(*command: str) -> _Cost:
     """Run a program. Its memory is sampled, because the kernel's final figure includes that of its parent."""
-    started, before, peak_bytes = time.monotonic(), os.times(), 0
+    started = time.monotonic()
+    before = os.times()
+    peak_bytes = 0
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         while process.poll() is None:
             peak_bytes = process_figure(process.pid, "status", "VmHWM") * 1024 or peak_bytes
@@ -126,7 +131,8 @@ def _writes_during(address: Address, command: tuple[str, ...]) -> str:
 
 def _write_rate(address: Address, is_over: Callable[[], bool]) -> float:
     requests = b"".join(b"write small/%d 5\r\nhello\r\n" % number for number in range(_IN_FLIGHT))
-    started, done = time.monotonic(), 0
+    started = time.monotonic()
+    done = 0
     with socket.create_connection((address.host, address.port)) as connection, connection.makefile("rb") as replies:
         while not is_over():
             connection.sendall(requests)

@@ -69,7 +69,8 @@ def measure_copies(directory: Path, servers: int, seconds: float) -> float:
 
 def measure_saves(logs: list[tuple[OsFileSystem, int]], save_bytes: int, seconds: float) -> DiskResult:
     """Measure saves of one size to all these logs at once. Raises OSError."""
-    data, begun_at = os.urandom(save_bytes), time.monotonic()
+    data = os.urandom(save_bytes)
+    begun_at = time.monotonic()
     save = partial(_save, data=data, until=begun_at + seconds)
     with ThreadPoolExecutor(len(logs)) as threads:
         latencies_us = sum(threads.map(save, logs), array("L"))

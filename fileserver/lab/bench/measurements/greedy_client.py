@@ -98,7 +98,8 @@ class Greed:
 def _kinds(large: bytes) -> tuple[Greed, ...]:
     """Return what greedy clients do; some write a large file."""
     small = large[: WRITE_64.load.size_bytes]
-    write, memcached_set = b"write greedy %d\r\n%b\r\n", b"set greedy 0 0 %d\r\n%b\r\n"
+    write = b"write greedy %d\r\n%b\r\n"
+    memcached_set = b"set greedy 0 0 %d\r\n%b\r\n"
     return (
         Greed("pipelines writes", write % (len(small), small) * PIPELINED),
         Greed("pipelines reads", b"read bench/0\r\n" * PIPELINED),
@@ -132,7 +133,8 @@ def upload_next_to_small_writes(options: MeasureOptions) -> list[GrowthResult]:
     """Compare the speed of uploads with and without a client that writes small files without a pause."""
     large = next(contents(LARGE_BYTES, 1, None))
     one_client = attrs.evolve(WRITE_64, load=attrs.evolve(WRITE_64.load, clients=1))
-    alone, shared = [], []
+    alone = []
+    shared = []
     with fresh_cluster(options.servers) as cluster, Client([cluster.leader_address()]) as client:
         for number in range(1, options.rounds + 1):
             options.tell(f"round {number} of {options.rounds}: uploads with and without small writes")
@@ -157,7 +159,8 @@ def upload_next_to_small_writes(options: MeasureOptions) -> list[GrowthResult]:
 
 def _upload_speed(client: Client, content: bytes, seconds: float) -> float:
     """Write a file again and again for about this long, and return the bytes per second."""
-    began, size = time.monotonic(), 0
+    began = time.monotonic()
+    size = 0
     while not size or time.monotonic() < began + seconds:
         client.write("upload", content)
         size += len(content)

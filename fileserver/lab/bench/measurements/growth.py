@@ -243,14 +243,16 @@ def failover(options: MeasureOptions) -> list[GrowthResult]:
         ({}, "default timeouts", GAP_US_MAX),
         (QUICK_TIMEOUTS, "timeouts of 100 to 200 ms", QUICK_GAP_US_MAX),
     ):
-        gaps_us, errors = [], 0
+        gaps_us = []
+        errors = 0
         with fresh_cluster(options.servers, **settings) as cluster:
             for number in range(1, options.rounds + 1):
                 options.tell(f"round {number} of {options.rounds}: killing the leader, {timeouts}")
                 gap_us, failed = _kill_leader(cluster)
                 gaps_us.append(gap_us)
                 errors += failed
-        longest, median = max(gaps_us) / 1e6, statistics.median(gaps_us) / 1e6
+        longest = max(gaps_us) / 1e6
+        median = statistics.median(gaps_us) / 1e6
         results.append(
             GrowthResult(
                 name="failover",

@@ -156,7 +156,8 @@ class _Run:
 
     def crash(self, size_bytes: int, disk: VolatileDisk | None) -> float:
         """Kill all servers while a client writes files of this size; return how many seconds their restart takes."""
-        cluster, is_over = self._cluster, Event()
+        cluster = self._cluster
+        is_over = Event()
 
         def keep_writing() -> None:
             with Client(cluster.addresses) as client:

@@ -66,8 +66,10 @@ def _untar(directory: Path, count: int) -> Iterator[Work]:
         with tarfile.open(place / "tree.tar", "w") as archive:
             for number in range(count):
                 member = tarfile.TarInfo(f"{number // _FILES_PER_DIRECTORY}/{number}")
-                member.size, member.mtime = _FILE_BYTES, 1_700_000_000
-                member.uid, member.gid = os.getuid(), os.getgid()
+                member.size = _FILE_BYTES
+                member.mtime = 1_700_000_000
+                member.uid = os.getuid()
+                member.gid = os.getgid()
                 archive.addfile(member, BytesIO(random.randbytes(_FILE_BYTES)))
 
         def work() -> int:
@@ -152,7 +154,8 @@ def measure_mounts(
         for mount in mounts:  # SeaweedFS takes some seconds until it has volumes.
             _measure(mount, "create", _FILES_PER_DIRECTORY, 0)
         for case in cases:
-            tell(title := CASES[case][0])
+            title = CASES[case][0]
+            tell(title)
             measured = [[_measure(mount, case, count, turn + 1) for mount in mounts] for turn in range(rounds)]
             medians = [_Round(*map(statistics.median, zip(*each, strict=True))) for each in zip(*measured, strict=True)]
             ratios = [f"{medians[0].per_second / other.per_second:.2f}" for other in medians[1:]]
@@ -163,7 +166,8 @@ def measure_mounts(
 def _measure(mount: _Mount, case: str, count: int, number: int) -> _Round:
     (directory := mount.path / f"{case}-{number}").mkdir()
     with CASES[case][1](directory, count) as work:
-        cpu_before, started_at = cpu_us(mount.pids), time.perf_counter()
+        cpu_before = cpu_us(mount.pids)
+        started_at = time.perf_counter()
         operations = work()
         return _Round(operations / (time.perf_counter() - started_at), (cpu_us(mount.pids) - cpu_before) / operations)
 

@@ -30,7 +30,8 @@ def measure_patches(
     expected = bytearray(chance.randbytes(size))
     with local_servers(servers, directory / "data") as cluster:
         leader = cluster.leader()
-        address, place = cluster.config.server(leader).client, cluster.directory_of(leader)
+        address = cluster.config.server(leader).client
+        place = cluster.directory_of(leader)
         with Client([address]) as client:
             other = client.write("other", b"earlier")
             client.write("other", b"later")
@@ -68,7 +69,8 @@ def measure_patches(
 
 
 def _next_patch(chance: Random, expected: bytearray) -> bytes:
-    offset, content = chance.randrange(len(expected) // PATCH_BYTES) * PATCH_BYTES, chance.randbytes(PATCH_BYTES)
+    offset = chance.randrange(len(expected) // PATCH_BYTES) * PATCH_BYTES
+    content = chance.randbytes(PATCH_BYTES)
     expected[offset : offset + PATCH_BYTES] = content
     return b"patch file %d %d\r\n%b\r\n" % (offset, PATCH_BYTES, content)
 

@@ -7,6 +7,7 @@ import statistics
 import time
 import timeit
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from typing import Final
 
 import anyio
@@ -28,7 +29,9 @@ def python_client(options: MeasureOptions) -> list[GrowthResult]:
     """Compare the clients in turns, through the leader of one cluster."""
     write_rates, write_us, read_us, mirror_ns, dict_ns = (list[float]() for _ in range(5))
     async_rates: dict[str, list[float]] = {"trio": [], "asyncio": []}
-    with fresh_cluster(options.servers) as cluster, Client(leader := cluster.leader_address()) as client:
+    with fresh_cluster(options.servers) as cluster, ExitStack() as stack:
+        leader = cluster.leader_address()
+        client = stack.enter_context(Client(leader))
         for number in range(MIRRORED_FILES):
             client.write(f"mirrored/{number}", CONTENT)
         for number in range(1, options.rounds + 1):
@@ -67,7 +70,9 @@ def _median_ratio(dividends: list[float], divisors: list[float]) -> float:
 
 def _repeat(request: Callable[[], object], seconds: float) -> tuple[float, float]:
     """Return the requests per second, and this process's CPU time per request in microseconds."""
-    count, started_at, cpu_before = 0, time.monotonic(), time.process_time()
+    count = 0
+    started_at = time.monotonic()
+    cpu_before = time.process_time()
     while not count or time.monotonic() < started_at + seconds:
         request()
         count += 1

@@ -116,10 +116,12 @@ def _writes(ruled: SecureCluster, plain: SecureCluster, options: MeasureOptions)
     filler = _write_all(Load(servers=(), files=FILES, folder="filler"))
     for cluster in (ruled, plain):
         cluster.fill_history(lambda _: filler)
-    free, writers = _Writer(plain, "free"), {rule: _Writer(ruled, rule.folder) for rule in _RULES}
+    free = _Writer(plain, "free")
+    writers = {rule: _Writer(ruled, rule.folder) for rule in _RULES}
     costs: dict[_Rule, list[float]] = {rule: [] for rule in _RULES}
     rates: dict[_Rule, list[float]] = {rule: [] for rule in _RULES}
-    free_costs, free_rates = [], []
+    free_costs = []
+    free_rates = []
     with ruled.client() as client, plain.client() as other:
         free.fill(1)
         for rule, writer in writers.items():
@@ -176,7 +178,8 @@ def _idling(ruled: SecureCluster, plain: SecureCluster, options: MeasureOptions)
 
 def _listing(cluster: SecureCluster, options: MeasureOptions) -> Row:
     options.tell("listing versions")
-    listings, lookups = [], []
+    listings = []
+    lookups = []
     with cluster.client() as client:
         for content in (b"old", b"new"):
             client.write("twice", content)
@@ -219,7 +222,8 @@ def _longest_wait_ms(cluster: SecureCluster, bucket: str) -> float:
     with cluster.web("s3") as ask, cluster.client() as client, ThreadPoolExecutor(1) as thread:
         found = re.findall(rb"<Version>(<Key>.*?</VersionId>)", ask("GET", f"/{bucket}?versions")[1])
         document = b"<Delete>%b</Delete>" % b"".join(b"<Object>%b</Object>" % each for each in found)
-        write, waits = partial(client.write, "other", b"x"), []
+        write = partial(client.write, "other", b"x")
+        waits = []
         write()
         deletion = thread.submit(ask, "POST", f"/{bucket}?delete", document)
         is_over = False

@@ -62,7 +62,8 @@ def _server() -> Iterator[tuple[Address, int]]:
 
 def _measure(address: Address, pid: int, load: Load, requests: int) -> Measured:
     """Measure one round."""
-    meter, own_seconds = CpuMeter([pid]), _child_cpu_seconds()
+    meter = CpuMeter([pid])
+    own_seconds = _child_cpu_seconds()
     row = _run(address, load, "get" if load.read_percent else "set", requests)
     return Measured(
         per_second=float(row["rps"]),

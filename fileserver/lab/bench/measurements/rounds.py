@@ -99,7 +99,8 @@ class Comparison:
 
     def result(self, name: str, strain: str, loss_max: float | None, case: str = "write-64") -> GrowthResult:
         """Return the row of the table. Without ``loss_max``, only errors count as a failure."""
-        normal, strained = median_of(self.normal), median_of(self.strained)
+        normal = median_of(self.normal)
+        strained = median_of(self.strained)
         errors = normal.errors + strained.errors
         return GrowthResult(
             name=name,

@@ -63,7 +63,10 @@ def measure_s3_puts(
     tell: Callable[[str], None],
 ) -> TextTable:
     """Run the benchmark in an empty directory. ``minio`` is that program, if any. Raises NotReady, OSError."""
-    content, limits, ours, theirs = os.urandom(size_bytes), list[float](), list[_Round](), list[_Round]()
+    content = os.urandom(size_bytes)
+    limits = list[float]()
+    ours = list[_Round]()
+    theirs = list[_Round]()
     with ExitStack() as stack:
         targets = [(stack.enter_context(_cluster(directory / "data", servers)), ours)]
         if minio is not None:
@@ -104,7 +107,8 @@ def _minio(program: Path, directory: Path) -> Iterator[_Target]:
     """Run one process with five drives."""
     directory.mkdir()
     with ExitStack() as stack:
-        address, nowhere = reserve_address(stack), subprocess.DEVNULL
+        address = reserve_address(stack)
+        nowhere = subprocess.DEVNULL
         command = [str(program.resolve()), "server", "--address", str(address), f"{directory}/{{1...5}}"]
         variables = {"HOME": str(directory), "PATH": os.defpath, **_MINIO_SETTINGS}
         process = subprocess.Popen(command, env=variables, stdin=nowhere, stdout=nowhere, stderr=nowhere)
@@ -123,8 +127,10 @@ def _create_bucket(address: Address) -> None:
 
 
 def _measure(target: _Target, content: bytes, seconds: float) -> _Round:
-    pids, count = target.pids(), 0
-    used_us, begun_at = cpu_us(pids), time.monotonic()
+    pids = target.pids()
+    count = 0
+    used_us = cpu_us(pids)
+    begun_at = time.monotonic()
     with closing(_connect(target.address)) as connection:
         while not count or time.monotonic() < begun_at + seconds:
             if (status := _put(connection, "/bench/object", content)) != HTTPStatus.OK:

@@ -77,7 +77,8 @@ def _grow(cluster: LocalCluster, counts: Mapping[int, int], folder: str) -> tupl
 @contextmanager
 def watching_pauses(cluster: LocalCluster) -> Iterator[list[float]]:
     """Yield a list that gets each server's longest pause, in seconds, when the block ends."""
-    is_over, pauses = Event(), list[float]()
+    is_over = Event()
+    pauses = list[float]()
     with ThreadPoolExecutor(len(cluster.ids)) as threads:
         probes = [threads.submit(_longest_pause, address, is_over) for address in cluster.addresses]
         try:

@@ -30,7 +30,8 @@ def measure_standby(directory: Path, servers: int, rate: int, seconds: int, size
         source, target = (stack.enter_context(Client(each)) for each in (ours, theirs))
         pids = [each.pid(server_id) for each in clusters for server_id in each.ids]
         fs = sys.executable, "-m", "fileserver.cli.fs", "--servers", ours
-        copy, backup = (*fs, "copy", "--to", theirs), (*fs, "backup", "--into", str(directory / "backups"))
+        copy = (*fs, "copy", "--to", theirs)
+        backup = (*fs, "backup", "--into", str(directory / "backups"))
         for start in range(0, files, 1000):
             names = (b"old/%d/%d" % (start, each) for each in range(min(files - start, 1000)))
             run(source.session.call_idempotent([Write(name, bytes(size)) for name in names]))
@@ -45,7 +46,8 @@ def measure_standby(directory: Path, servers: int, rate: int, seconds: int, size
         _arrivals(watch, 1)
         rows.append(("a touch arrives after (target: 2,000 ms)", f"{_touch_seconds(source, target) * 1000:,.0f} ms"))
         before = [cpu_us([pid]) / 1e6 for pid in (follower.pid, *pids)]
-        time.sleep(idle_seconds := min(seconds, 10))
+        idle_seconds = min(seconds, 10)
+        time.sleep(idle_seconds)
         shares = [
             (cpu_us([pid]) / 1e6 - it) / idle_seconds for pid, it in zip((follower.pid, *pids), before, strict=True)
         ]
@@ -64,7 +66,8 @@ def measure_standby(directory: Path, servers: int, rate: int, seconds: int, size
 
 def _timed(command: tuple[str, ...], pids: list[int]) -> str:
     """Run a command, and return its time and the processor time that it and the servers have taken."""
-    started, before = time.monotonic(), sum(os.times()[2:4]) + cpu_us(pids) / 1e6
+    started = time.monotonic()
+    before = sum(os.times()[2:4]) + cpu_us(pids) / 1e6
     if subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode:
         raise OSError(f"bin/fs {' '.join(command[5:])} has failed")
     used = sum(os.times()[2:4]) + cpu_us(pids) / 1e6 - before

@@ -95,7 +95,8 @@ class StepTimer:
 
     @contextmanager
     def _step(self, kind: str, name: str) -> Iterator[None]:
-        cpu_ns, wall_ns = time.thread_time_ns(), time.perf_counter_ns()
+        cpu_ns = time.thread_time_ns()
+        wall_ns = time.perf_counter_ns()
         yield
         taken = (time.thread_time_ns() - cpu_ns, time.perf_counter_ns() - wall_ns)
         self._times.setdefault((kind, name), []).append(taken)

@@ -56,7 +56,8 @@ def _snapshot(files: int, attributes_of: Callable[[int], Attributes]) -> list[by
 
 
 def _loading_seconds(chunks: list[bytes]) -> float:
-    restore, started_at = Store(History(0)).begin_restore(), time.thread_time()
+    restore = Store(History(0)).begin_restore()
+    started_at = time.thread_time()
     with collector.loading():
         for chunk in chunks:
             restore.feed(chunk)

@@ -30,8 +30,10 @@ def measure(run: Run) -> Iterator[Row]:
 
 def _longest_pause_us(cluster: LocalCluster, files: int) -> int:
     """Write files, and return the most processor time that the server has used from one reply to the next."""
-    address, pids = cluster.leader_address(), cluster.pids
-    longest_us, last_us = 0, cpu_us(pids)
+    address = cluster.leader_address()
+    pids = cluster.pids
+    longest_us = 0
+    last_us = cpu_us(pids)
     with socket.create_connection((address.host, address.port), _TIMEOUT_SECONDS) as link:
         for first in range(0, files, _IN_FLIGHT):
             left = min(_IN_FLIGHT, files - first)

@@ -45,7 +45,8 @@ def measure(run: Run) -> Iterator[Row]:
 
         if run.servers >= 3:
             run.tell("refilling an empty server")
-            cluster.kill(emptied := cluster.ids[-1])
+            emptied = cluster.ids[-1]
+            cluster.kill(emptied)
             shutil.rmtree(cluster.directory_of(emptied))
             cluster.directory_of(emptied).mkdir()
             what = f"read back from a server that was refilled in {_restart(cluster, emptied):.0f} s"
@@ -55,18 +56,21 @@ def measure(run: Run) -> Iterator[Row]:
 
 
 def _fill(run: Run, cluster: LocalCluster, numbers: range) -> Iterator[Row]:
-    stored, ratios = 0, []
+    stored = 0
+    ratios = []
     refusals: list[bytes] = []
     for quarter in range(_QUARTERS):
         run.tell(f"writing quarter {quarter + 1}")
-        part, before = numbers[quarter::_QUARTERS], {pid: written_bytes(pid) for pid in cluster.pids}
+        part = numbers[quarter::_QUARTERS]
+        before = {pid: written_bytes(pid) for pid in cluster.pids}
         stored += _count(partial(_write, refusals), cluster.addresses, part)
         await_settled(cluster, _PATIENCE_SECONDS)
         ratios.append(max(written_bytes(pid) - before[pid] for pid in before) / (len(part) * PICTURE_BYTES))
     yield _all(f"files of 55 KB stored on {run.servers} servers capped at 1 GiB", stored, numbers)
     for reply, count in Counter(refusals).most_common(3):
         yield Row(f"refused with {reply.decode().strip()}", f"{count:,}", "0", is_met=False)
-    value, is_met = ", ".join(f"{ratio:.2f}" for ratio in ratios), max(ratios) < WRITES_PER_BYTE_MAX
+    value = ", ".join(f"{ratio:.2f}" for ratio in ratios)
+    is_met = max(ratios) < WRITES_PER_BYTE_MAX
     yield Row("bytes written per byte, in each quarter", value, f"under {WRITES_PER_BYTE_MAX}", is_met)
     run.tell("reading")
     yield _all("read back", _count(_read, cluster.addresses, numbers), numbers)
@@ -95,7 +99,8 @@ def _count(client: Callable[[BufferedRWPair, range], int], addresses: tuple[Addr
     """Divide the pictures between some connections, and return for how many the request has succeeded."""
 
     def run_client(place: int) -> int:
-        own, address = numbers[place::_CLIENTS], addresses[place % len(addresses)]
+        own = numbers[place::_CLIENTS]
+        address = addresses[place % len(addresses)]
         with (
             socket.create_connection((address.host, address.port), _PATIENCE_SECONDS) as link,
             link.makefile("rwb") as stream,

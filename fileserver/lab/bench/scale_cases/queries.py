@@ -26,7 +26,10 @@ class _Server:
 
     def longest_turn_us(self, requests: str) -> int:
         """Execute requests, and drop their replies."""
-        service, client, longest_us, began_us = self._service, self._client, 0, processor_us()
+        service = self._service
+        client = self._client
+        longest_us = 0
+        began_us = processor_us()
         service.begin_pass()
         client.receive(requests.encode())
         service.end_pass()
@@ -34,13 +37,16 @@ class _Server:
             self.backend.turn()
             service.turn()
             client.output.sent(client.output.unsent_bytes)
-            longest_us, began_us = max(longest_us, processor_us() - began_us), processor_us()
+            longest_us = max(longest_us, processor_us() - began_us)
+            began_us = processor_us()
         return longest_us
 
 
 def measure(run: Run) -> Iterator[Row]:
     """Write files under rules and delete half of them. Then send each query three times without waiting."""
-    server, files, rules = _Server(), run.scaled(_FILES), run.scaled(_RULES)
+    server = _Server()
+    files = run.scaled(_FILES)
+    rules = run.scaled(_RULES)
     server.longest_turn_us("keep 1 0 0 s/\n" + "".join(f"keep 1 0 0 s/{number}/\n" for number in range(rules)))
     server.longest_turn_us("".join(f"write s/{number:06} 1\nx\n" for number in range(files)))
     server.longest_turn_us("".join(f"delete s/{number:06}\n" for number in range(files // 2)))

@@ -109,7 +109,8 @@ class HistoryChecker:
             return
         # The writes of an entry may be forgotten together.
         last_forgotten = self._model.changes[kept.first_with_content - 1]
-        needed_bytes, oldest = 0, kept.version
+        needed_bytes = 0
+        oldest = kept.version
         for version in range(kept.version, self._model.first_version - 1, -1):
             change = self._model.changes[version]
             if change.left.index < last_forgotten.left.index:
@@ -214,7 +215,8 @@ class HistoryChecker:
         for version, (by, _) in model.replaced.items():
             if by <= self._last_without_details or version not in model.changes or version in model.kept.purged:
                 continue
-            name, last = model.changes[version].name, model.last_states[version]
+            name = model.changes[version].name
+            last = model.last_states[version]
             if by < history.next_version and (file := history.file(version) or history.replaced_file(name, version)):
                 file = history.with_details(name, file)
                 if (file.modified_us, file.attributes) != (last.modified_us, last.details[0]):
@@ -278,7 +280,8 @@ class HistoryChecker:
 
     def _is_change(self, query: Read | ReadEntry, reply: Reply, kept: Kept) -> bool:
         """Return whether the reply to an entry, or to the read of a version, was true at that index."""
-        version, lasting = query.version, self._model.moment_at(kept.index).kept
+        version = query.version
+        lasting = self._model.moment_at(kept.index).kept
         assert isinstance(version, int), "only the keeping client asks for instants"
         if isinstance(query, Read):
             current = self._model.state_at(query.name, kept.index)
@@ -297,7 +300,8 @@ class HistoryChecker:
             return reply.line == b"ERR_FILE_NOT_FOUND"
         by, content = self._model.replaced.get(version, (0, b""))
         if isinstance(query, Read) and kept.first_with_content <= by <= kept.version:
-            is_forgotten, is_same_file = version < kept.first_with_content, self._model.changes[by].name == query.name
+            is_forgotten = version < kept.first_with_content
+            is_same_file = self._model.changes[by].name == query.name
             is_promised = self._model.changes[by].what is not EventKind.APPEND
             if reply == Reply(b"CONTENTS %d %d 0" % (version, len(content)), content):
                 if is_same_file and (is_forgotten or self.limits_vary or self._may_lack(version, kept)):

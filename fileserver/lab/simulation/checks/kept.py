@@ -204,7 +204,8 @@ class KeptModel:
 
     def _surplus(self, name: bytes, added: int) -> Entry | None:
         """Return the oldest version of a file if it has too many with ``added`` more."""
-        prefix, kept = self._in_force(name), self._kept_of(name)
+        prefix = self._in_force(name)
+        kept = self._kept_of(name)
         if prefix is None or not 0 < self.rules[prefix].versions < len(kept) + added:
             return None
         return kept[0] if self._limiting(name, kept[0].until) == prefix else None
@@ -224,15 +225,18 @@ class KeptModel:
         name, old, new, version, client, is_append, only_times, is_renamed = effect
         if not self._covering(name):
             return
-        state, is_kept = self.state_for(name), self._keeps(effect)
+        state = self.state_for(name)
+        is_kept = self._keeps(effect)
         replaced = self._entry_for(name, old)
         if only_times and state in (RuleState.KEEPING, RuleState.SUSPENDED):
             self.entries[name] = *(it for it in self.of(name) if it is not replaced), replaced._replace(version=version)
             self._remove_surplus(name)
             return
-        for entry in self.of(name) if state is not RuleState.KEEPING else ():
-            if entry.is_null if state is RuleState.SUSPENDED else entry.kind is VersionKind.CURRENT:
-                self.remove(name, entry)
+        if state is not RuleState.KEEPING:
+            for entry in self.of(name):
+                is_replaced = entry.is_null if state is RuleState.SUSPENDED else entry.kind is VersionKind.CURRENT
+                if is_replaced:
+                    self.remove(name, entry)
         if old.version and not is_kept:
             self.charge_old_name(old)
         if state is RuleState.ENDED:
@@ -312,7 +316,8 @@ class KeptModel:
 
     def set_rule(self, command: SetRule, version: int) -> bool:
         """Add, change or end a rule after a version. Return False if the rule to end is missing."""
-        prefix, state = command.name, RuleState(command.state)
+        prefix = command.name
+        state = RuleState(command.state)
         old = self.rules.get(prefix)
         if old is None or old.state is RuleState.ENDED:
             if state is RuleState.ENDED:

@@ -49,7 +49,8 @@ def check_rows(server_id: int, store: Store, model: KeptModel, blob_bytes: BlobB
 
 def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
     kind = {KEPT: VersionKind.KEPT, TOMBSTONE: VersionKind.TOMBSTONE}.get(row.flags & PAST, VersionKind.CURRENT)
-    is_null, is_bare = bool(row.flags & NULL), bool(row.flags & BARE)
+    is_null = bool(row.flags & NULL)
+    is_bare = bool(row.flags & BARE)
     numbers = row.id, row.version, row.since, is_null, row.client, row.until, row.until_clock_us, is_bare
     if kind is not VersionKind.KEPT:
         return row.name, kind, *numbers
@@ -58,7 +59,8 @@ def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
 
 
 def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
-    head, file = (name, *entry[: Entry._fields.index("file")]), entry.file
+    head = (name, *entry[: Entry._fields.index("file")])
+    file = entry.file
     if file is None:
         return head
     return *head, file.modified_us, *file.details, file.content

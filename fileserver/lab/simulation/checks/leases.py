@@ -99,7 +99,8 @@ class LeasesModel:
         """Replace a claim. ``exists`` says whether the command leads to a file."""
         if error := self.refusal(command.lease, user):
             return error
-        own, spans = (command.identity, command.lease), parse_spans(bytes_in(command))
+        own = (command.identity, command.lease)
+        spans = parse_spans(bytes_in(command))
         is_orphan = self.claims.get(own, ClaimState()).is_orphan
         if self.adds_locks(command):
             is_orphan = not exists

@@ -57,11 +57,14 @@ class Command:
 
     def encode(self) -> bytes:
         """Return what to send."""
-        verb, key, exptime = self.verb, self.key.decode(), self.exptime
+        verb = self.verb
+        key = self.key.decode()
+        exptime = self.exptime
         if verb == APPEND_OR_ADD:
             return b"ms %b %d F%d MA N%d\r\n%b\r\n" % (self.key, len(self.value), self.flags, exptime, self.value)
         if verb in STORAGE_MODES:
-            size, cas = len(self.value), f" {'C' * self.is_meta}{self.number}" * (verb == "cas")
+            size = len(self.value)
+            cas = f" {'C' * self.is_meta}{self.number}" * (verb == "cas")
             classic = f"{verb} {key} {self.flags} {exptime} {size}{cas}"
             meta = f"ms {key} {size} F{self.flags} T{exptime} M{STORAGE_MODES[verb]}{cas}"
             return b"%b\r\n%b\r\n" % ((meta if self.is_meta else classic).encode(), self.value)

@@ -78,7 +78,8 @@ class Holder:
 
     def excludes(self, other: Holder) -> bool:
         """Return whether two locks can't be held at once."""
-        one, two = self.lock, other.lock
+        one = self.lock
+        two = other.lock
         is_alike = (self.file, one.is_flock) == (other.file, two.is_flock)
         return is_alike and one.start <= two.last and two.start <= one.last and (one.is_exclusive or two.is_exclusive)
 
@@ -205,7 +206,8 @@ class MountChecker:
     def _decode(self, *, is_own: bool) -> State:
         top = self._names.mounted
         numbers = {name: self._number(name, file, is_own=is_own) for name, file in self._files.items()}
-        tree, cells = {}, {**self._states[-1].cells}
+        tree = {}
+        cells = {**self._states[-1].cells}
         for name, number in numbers.items():
             if name == top:
                 continue
@@ -239,7 +241,8 @@ class MountChecker:
             for path, reached in zip(call.paths, call.reached, strict=False)
         ]
         for names in product(*places) if places else ():
-            number, last = tree.get(names[0]), tree.get(names[-1])
+            number = tree.get(names[0])
+            last = tree.get(names[-1])
             rest = {name: each for name, each in tree.items() if name != names[0]}
             if number is None:
                 if call.verb == "make" or call.flags & os.O_CREAT:
@@ -344,7 +347,8 @@ class MountChecker:
             is_there = file in call.reached[0][-1] and not call.flags & os.O_EXCL
             self._demand(is_there, "a call opens a file that didn't have this name meanwhile", file, call)
         if file is not None:
-            call.reached[0][-1], call.paths = {file}, ()
+            call.reached[0][-1] = {file}
+            call.paths = ()
         self._ends(call, is_complete=not call.flags & os.O_TRUNC)
 
     def fails(self, call: Call, error: int | None) -> None:
@@ -437,7 +441,8 @@ class MountChecker:
 
     def reads(self, mount: str, file: int, since: int, content: bytes) -> None:
         """Check content that has to be at least as recent as a state."""
-        is_right, then = self.shows(mount, file, since, content), self._states[since].cells.get(file)
+        is_right = self.shows(mount, file, since, content)
+        then = self._states[since].cells.get(file)
         self._demand(is_right, "a read is outdated or wrong", mount, file, content, then)
 
     def is_gone(self, file: int) -> bool:
@@ -461,7 +466,8 @@ class MountChecker:
                 is_lost = other.mount != holder.mount and any(map(self._may_have_lost, (other, holder)))
                 self._demand(is_lost or not holds, "two processes hold a lock", other, holder)
                 other.is_superseded |= other.mount != holder.mount and other.granted < holder.asked
-        holder.granted, self._holders[holder] = next(self._numbers), True
+        holder.granted = next(self._numbers)
+        self._holders[holder] = True
         return max((it.until or 0 for it in self._writes_before(holder)), default=0)
 
     def handed_over(self, holder: Holder) -> int:

@@ -10,8 +10,11 @@ from typing import Final
 
 import attrs
 
-LOG, OLD_LOG, DATA, FLOCKED = b"log", b"log.1", b"data", b"lock"
-"""The paths in the mounted folder that are never directories."""
+# The paths in the mounted folder that are never directories.
+LOG = b"log"
+OLD_LOG = b"log.1"
+DATA = b"data"
+FLOCKED = b"lock"
 
 
 @attrs.frozen(slots=True)

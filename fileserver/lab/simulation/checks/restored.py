@@ -77,7 +77,8 @@ def _check_versions(new: Store, model: FilesModel, clocks_us: range, saved: Call
 
 def _check_instants(new: Store, model: FilesModel) -> None:
     """Read each file right before and after each transaction that has changed it. In between, it stays the same."""
-    past, files = Past(new), dict[bytes, FileState]()
+    past = Past(new)
+    files = dict[bytes, FileState]()
     unknown = {name: model.kept.unknown(name, is_prefix=False) for name in model.past}
 
     def check(name: bytes, at: int) -> None:

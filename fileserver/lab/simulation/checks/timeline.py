@@ -70,6 +70,8 @@ class Timeline:
         return True
 
     def _enter_next_cluster(self) -> None:
-        self._cluster, self._transactions, self.is_between_transactions = self._cluster + 1, 0, True
+        self._cluster = self._cluster + 1
+        self._transactions = 0
+        self.is_between_transactions = True
         self.files.clear()
         self._pending.clear()

@@ -6,7 +6,8 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 
-_FILE, _CONTENT = b"cache-careless", b"x"
+_FILE = b"cache-careless"
+_CONTENT = b"x"
 _WRITE = b"write %b 1\r\n%b\r\n" % (_FILE, _CONTENT)
 _LONG_NAME = b"x" * 256
 _BARRIER_US = 500_000
@@ -29,7 +30,8 @@ class CarelessClient(ScriptedClient):
 
     def _fail_to_sign_in(self) -> Script[None]:
         """Check that a connection stays as it was."""
-        cluster, author = self._environment.cluster, self._rng.choice((b"", b"operator"))
+        cluster = self._environment.cluster
+        author = self._rng.choice((b"", b"operator"))
         wrong = b"auth %b wrong\r\n" % self._rng.choice((b"root", b"operator", b"nobody", _LONG_NAME))
         reply = yield from self._ask(AS_OPERATOR * bool(author) + wrong + _WRITE, 2 + bool(author))
         if reply is not None and cluster is self._environment.cluster:
@@ -45,7 +47,8 @@ class CarelessClient(ScriptedClient):
 
     def _stop(self) -> Script[None]:
         """Check that a server obeys only if it has lost the majority while running, before there were users."""
-        cluster, loop = self._environment.cluster, self._environment.loop
+        cluster = self._environment.cluster
+        loop = self._environment.loop
         if self._environment.consistency.model.users.credentials:
             asked_us = loop.now_us
             reply = yield from self._ask(b"stop\r\n")

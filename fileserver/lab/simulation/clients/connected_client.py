@@ -139,7 +139,9 @@ class ConnectedClient:
 
     def _send_slowly(self, data: bytes, stall_us: int) -> None:
         """Send data in parts, and stall before the last one. Sometimes disconnect instead of sending it."""
-        rng, link, delay_us = self._rng, self._link, 0
+        rng = self._rng
+        link = self._link
+        delay_us = 0
         parts = [*pairwise((0, *sorted(rng.sample(range(1, len(data)), 3)), len(data)))]
         is_abandoned = rng.random() < 0.3
         for start, end in parts[: len(parts) - is_abandoned]:
@@ -160,7 +162,8 @@ class ConnectedClient:
         self._environment.loop.after(stall_us + self._patience_us, lambda: self._run_out_of_patience(sent))
 
     def _send_after(self, delay_us: int, data: bytes) -> None:
-        server, connection = self._server, self._connection
+        server = self._server
+        connection = self._connection
         assert server is not None, "there is a connection"
         assert connection is not None, "there is a connection"
         boots = server.boots

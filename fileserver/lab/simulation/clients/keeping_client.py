@@ -58,7 +58,10 @@ class KeepingClient(ScriptedClient):
         return self._environment.consistency.model
 
     def _script(self) -> Script[None]:
-        rng, name, prefix, at = self._rng, self._any_name(), self._any_prefix(), self._any_instant()
+        rng = self._rng
+        name = self._any_name()
+        prefix = self._any_prefix()
+        at = self._any_instant()
         kind = rng.choices([*WEIGHTS], [*WEIGHTS.values()])[0] if self._model.kept.rules else "keep"
         if self._environment.load.contested and rng.random() < REVERTED:
             if self._model.kept.unknown(prefix, is_prefix=True) is None:
@@ -83,7 +86,8 @@ class KeepingClient(ScriptedClient):
 
     def _any_change(self, kind: str, name: bytes, prefix: bytes, at: int) -> list[bytes]:
         """Return one request, or those of a transaction."""
-        rng, version = self._rng, b"%b %d" % (name, self._any_version(name))
+        rng = self._rng
+        version = b"%b %d" % (name, self._any_version(name))
         load = self._environment.load
         match kind:
             case "keep":
@@ -91,7 +95,8 @@ class KeepingClient(ScriptedClient):
                 return [b"keep %d " % state + b" ".join(map(rng.choice, (AGES_US, COUNTS, RULE_PREFIXES)))]
             case "lifecycle":
                 soon_us = self._environment.wall_clocks.true_us() + rng.randint(-8_000_000, 2_000_000)
-                by_days, by_date = LifecycleRule("days", days=30), LifecycleRule("date", date_us=soon_us)
+                by_days = LifecycleRule("days", days=30)
+                by_date = LifecycleRule("date", date_us=soon_us)
                 # A rule would delete the markers of directories before their files.
                 due = [] if self._is_mounted(name) else [by_date]
                 rules = encode_lifecycle(rng.choice(([], [by_days], [by_days], [by_days, *due])))
@@ -119,7 +124,9 @@ class KeepingClient(ScriptedClient):
         return [b"revert " + version]
 
     def _any_name(self) -> bytes:
-        rng, load, past = self._rng, self._environment.load, self._model.past
+        rng = self._rng
+        load = self._environment.load
+        past = self._model.past
         queue = load.names.lock + b"."
         if load.contested and rng.random() < CONTESTED:
             return rng.choice([*load.contested, *[it for it in past if it.startswith(queue)][-1:]])
@@ -139,14 +146,16 @@ class KeepingClient(ScriptedClient):
         return max(self._model.version + 1 - int(self._rng.expovariate(1 / 8)), 0)
 
     def _any_version(self, name: bytes) -> int:
-        rng, entries = self._rng, self._model.kept.of(name)
+        rng = self._rng
+        entries = self._model.kept.of(name)
         if entries and rng.random() < 0.9:
             entry = entries[-1] if rng.random() < 0.3 else rng.choice(entries)
             return rng.choice((entry.id, entry.version))
         return self._model.state_at(name, self._environment.consistency.applied_index).version or 1
 
     def _change(self, requests: list[bytes]) -> Script[None]:
-        environment, cluster = self._environment, self._environment.cluster
+        environment = self._environment
+        cluster = self._environment.cluster
         self._count += 1
         once = RequestId(b"%b/%d" % (self._name.encode(), self._count), 1)
         numbered = b"once %b 1 " % once.client
@@ -167,7 +176,8 @@ class KeepingClient(ScriptedClient):
         environment.consistency.saw_index(applied.index)
 
     def _query(self, request: bytes, is_true: Callable[[Reply, Moment], bool], replies: int = 1) -> Script[None]:
-        consistency, cluster = self._environment.consistency, self._environment.cluster
+        consistency = self._environment.consistency
+        cluster = self._environment.cluster
         known_index = consistency.known_index
         reply = yield from self._ask(request + b"\r\n", replies)
         if reply is None or cluster is not self._environment.cluster:

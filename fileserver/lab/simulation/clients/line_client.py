@@ -128,7 +128,8 @@ class SimulatedClient(ConnectedClient):
             else:
                 self._unsettled.append(request)
         self._waiting.clear()
-        self._is_welcome, self._queued = True, 0
+        self._is_welcome = True
+        self._queued = 0
         super()._lose_connection()
 
     def _replied(self, reply: Reply) -> None:
@@ -191,7 +192,10 @@ class Probe(SimulatedClient):
 
 def judge(environment: Environment, source: RequestSource, request: Request, reply: Reply) -> None:
     """Record and check the last reply to a request, and tell the request's source the version in it."""
-    word, fields, content, consistency = reply.word, reply.fields, reply.content, environment.consistency
+    word = reply.word
+    fields = reply.fields
+    content = reply.content
+    consistency = environment.consistency
     environment.record(request, reply)
     is_over_limit = _is_over_limit(environment, request, reply)
     if _is_too_large(request, reply) and not is_over_limit:
@@ -266,7 +270,8 @@ def described(line: bytes, *, with_exptime: bool = True) -> Listed:
         raise Violation(f"a name and a path that don't belong together: {entry}")
     if entry.get("folder"):
         return Listed(name, 0, 0, 0)
-    epoch, attributes = datetime.fromtimestamp(0, UTC), tuple(sorted(entry["attributes"].items()))
+    epoch = datetime.fromtimestamp(0, UTC)
+    attributes = tuple(sorted(entry["attributes"].items()))
     age = datetime.fromisoformat(entry["modified"]) - epoch if entry["modified"] else timedelta()
     numbers = entry["version"], entry["size"], (entry["expires_in"] or 0) if with_exptime else 0
     return Listed(name, *numbers, attributes, age // timedelta(microseconds=1), entry.get("identity", entry["version"]))

@@ -64,7 +64,8 @@ def queued_requests(commands: tuple[TransactionCommand, ...]) -> list[bytes]:
 
 def _queued(command: TransactionCommand) -> list[bytes]:
     """Send half of the content as if its size, if that is large, and its first attribute weren't known before it."""
-    content, attributes = bytes_in(command), attributes_in(command)
+    content = bytes_in(command)
+    attributes = attributes_in(command)
     later = []
     if len(content) % 2 == 0:
         if len(content) > PIECE_BYTES:
@@ -84,7 +85,8 @@ def _with_json(word: bytes, attributes: Attributes) -> bytes:
 
 def _encode(what: Operation, once: bytes = b"") -> bytes:
     if isinstance(what, tuple) and is_put(what):
-        write, content = what[1], bytes_in(*what)
+        write = what[1]
+        content = bytes_in(*what)
         assert isinstance(write, Write), "a put has a write"
         exptime = b" %d" % write.exptime if write.exptime else b""
         put = b"%bput-object %b %d%b\r\n%b" % (once, write.name, len(content), exptime, content)
@@ -101,7 +103,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
         case tuple():
             return b"\r\n".join((b"begin", *queued_requests(what), once + b"commit"))
         case Write() | Cas() | Append():
-            content, flags = bytes_in(what), flags_of(getattr(what, "attributes", ()))
+            content = bytes_in(what)
+            flags = flags_of(getattr(what, "attributes", ()))
             start = once + (b"flags %d " % flags if flags else b"") + type(what).__name__.lower().encode()
             version = b" %d" % what.if_version if isinstance(what, Cas) else b""
             exptime = b"" if what.exptime == KEEP_EXPTIME else b" %d" % what.exptime

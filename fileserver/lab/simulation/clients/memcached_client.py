@@ -19,8 +19,11 @@ class MemcachedClient(ScriptedClient):
         return server.connect(take, memcached=True)
 
     def _script(self) -> Script[None]:
-        environment, consistency = self._environment, self._environment.consistency
-        command, known_index, cluster = self._any_command(), consistency.known_index, environment.cluster
+        environment = self._environment
+        consistency = self._environment.consistency
+        command = self._any_command()
+        known_index = consistency.known_index
+        cluster = environment.cluster
         consistency.announced.add((command.key, command.value))
         replies = yield command.encode() + b"mn\r\n", lambda replies: replies[-1].line == b"MN"
         lines = [line for it in replies[:-1] for line in (it.line, it.content)[: 1 + (it.word in _WITH_VALUE)]]
@@ -29,8 +32,10 @@ class MemcachedClient(ScriptedClient):
             environment.events["memcached"] += 1
 
     def _any_command(self) -> Command:
-        rng, load = self._rng, self._environment.load
-        verb, key = rng.choice(VERBS + (APPEND_OR_ADD,) * 3 * load.corner_cases), rng.choice(load.names.keys)
+        rng = self._rng
+        load = self._environment.load
+        verb = rng.choice(VERBS + (APPEND_OR_ADD,) * 3 * load.corner_cases)
+        key = rng.choice(load.names.keys)
         if load.contested and rng.random() < load.shared:
             key = rng.choice(load.contested)
         value = b"%d" % rng.randrange(10**6) + rng.choice((b"", b"", b"", b"x"))

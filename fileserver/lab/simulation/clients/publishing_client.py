@@ -26,7 +26,9 @@ class PublishingClient(KeepingClient):
         return server.connect(take, is_relayed=True)
 
     def _script(self) -> Script[None]:
-        rng, model, name = self._rng, self._model, self._any_name()
+        rng = self._rng
+        model = self._model
+        name = self._any_name()
         bucket = name.partition(b"/")[0] + b"/"
         prefix = rng.choice((bucket, bucket, (name if b"/" in name else bucket)[: len(bucket) + 1]))
         prefix = prefix if prefix.isascii() and b"%" not in prefix else bucket

@@ -90,7 +90,8 @@ class RequestSource:
 
     def next_requests(self) -> list[Request]:
         """Return one request, or several that are sent in a row."""
-        rng, load = self._rng, self._environment.load
+        rng = self._rng
+        load = self._environment.load
         names = list(islice(self._environment.initial_names, BULK))
         if names:
             return [self.request(Write, name) for name in names]
@@ -113,7 +114,8 @@ class RequestSource:
         return new
 
     def _any_operation(self) -> Operation:
-        rng, load = self._rng, self._environment.load
+        rng = self._rng
+        load = self._environment.load
         if load.contested and rng.random() < load.shared:
             return self._on_contested(rng.choice(load.contested))
         if load.edits and rng.random() < load.edits:
@@ -139,7 +141,8 @@ class RequestSource:
             return query if rng.random() < 0.4 else self._folder_command()
         if load.past and rng.random() < load.past:
             return self._query_for_the_past()
-        kind, name = rng.choices(KINDS, load.weights)[0], self._any_name()
+        kind = rng.choices(KINDS, load.weights)[0]
+        name = self._any_name()
         if load.lists and rng.random() < load.lists:
             return ListFiles(rng.choice((b"", b"file-", name)))
         if kind is Read and load.big and rng.random() < 0.3:
@@ -148,7 +151,9 @@ class RequestSource:
 
     def _on_contested(self, name: bytes) -> Operation:
         """Do something to the lock or to a mounted file, or to all of its folder."""
-        rng, load, folder = self._rng, self._environment.load, name.rpartition(b"/")[0] + b"/"
+        rng = self._rng
+        load = self._environment.load
+        folder = name.rpartition(b"/")[0] + b"/"
         match rng.choices(("plain", "transaction", "patch", "out", "within", "folder"), (8, 3, 2, 2, 2, 1))[0]:
             case "transaction":
                 first = self._change(Write, self._any_name())
@@ -156,7 +161,8 @@ class RequestSource:
             case "patch" if load.edits:
                 return Patch(name, CELL_BYTES * rng.randrange(4), bytes_in(self._change(Append, name)), 0)
             case "out":
-                return rng.choice((Copy(name, target := self._any_name()), Rename(name, target)))
+                target = self._any_name()
+                return rng.choice((Copy(name, target), Rename(name, target)))
             case "within":
                 target = rng.choice([each for each in load.contested if each.startswith(folder)])
                 return rng.choice((Copy(name, target), Rename(name, target)))
@@ -174,7 +180,8 @@ class RequestSource:
 
     def _edits(self) -> Operation:
         """Patch a file, or change it in several places as a database does. The patches make the content unique."""
-        rng, name = self._rng, self._any_name()
+        rng = self._rng
+        name = self._any_name()
         size = len(
             self._environment.consistency.model.state_at(name, self._environment.consistency.known_index).content
         )
@@ -208,7 +215,9 @@ class RequestSource:
         if kind is DeleteAll:
             return DeleteAll(self._any_prefix())
         if kind is RenameAll:
-            source, target, load = self._any_prefix(), self._any_prefix(), self._environment.load
+            source = self._any_prefix()
+            target = self._any_prefix()
+            load = self._environment.load
             if load.mounts and load.names.mounted.startswith(target):  # What arrives there might not form a tree.
                 source, target = target, self._top_name()
             return RenameAll(source, target, merges=rng.random() < 0.8)
@@ -237,12 +246,16 @@ class RequestSource:
         return self._made(self._operation(kind, name, is_plain=True))
 
     def _operation(self, kind: type, name: bytes, *, is_plain: bool = False) -> Operation:
-        return (
-            Read(name) if kind is Read else Stat(name) if kind is Stat else self._change(kind, name, is_plain=is_plain)
-        )
+        if kind is Read:
+            return Read(name)
+        if kind is Stat:
+            return Stat(name)
+        return self._change(kind, name, is_plain=is_plain)
 
     def _change(self, kind: type, name: bytes, *, is_plain: bool = False) -> Write | Cas | Delete | Append | Touch:
-        rng, load, version = self._rng, self._environment.load, self._versions.get(name, 0)
+        rng = self._rng
+        load = self._environment.load
+        version = self._versions.get(name, 0)
         if kind is Delete:
             return Delete(name, version or ANY_VERSION if rng.random() < 0.5 else ANY_VERSION)
         if kind is Touch:
@@ -267,7 +280,8 @@ class RequestSource:
         return Write(name, content, exptime, attributes)
 
     def _made(self, operation: Operation) -> Request:
-        now_us, known_index = self._environment.loop.now_us, self._environment.consistency.known_index
+        now_us = self._environment.loop.now_us
+        known_index = self._environment.consistency.known_index
         return Request(self._client, operation, now_us, known_index, by=self._name)
 
     def _query_for_the_past(self) -> Log | ReadEntry | Read:
@@ -275,7 +289,8 @@ class RequestSource:
         rng = self._rng
         name, version = rng.choice(self._seen) if self._seen else (self._any_name(), 1)
         if rng.random() < 0.2:
-            name, version = self._any_name(), max(version + rng.randint(-5, 5), 1)
+            name = self._any_name()
+            version = max(version + rng.randint(-5, 5), 1)
         kind = rng.choice((Log, ReadEntry, Read))
         if kind is Log:
             last = rng.choice((0, version, version + rng.randrange(10)))

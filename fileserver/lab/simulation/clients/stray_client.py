@@ -30,7 +30,8 @@ class StrayClient(ScriptedClient):
         return server.is_abandoned
 
     def _script(self) -> Script[None]:
-        environment, server = self._environment, self._server
+        environment = self._environment
+        server = self._server
         assert server is not None, "a script begins with a connection"
         old = environment.abandoned[server.cluster]
         self._count += 1

@@ -23,13 +23,17 @@ class UploadingClient(ScriptedClient):
     _count = 0
 
     def _script(self) -> Script[None]:
-        rng, load, uploads = self._rng, self._environment.load, self._environment.consistency.model.uploads
+        rng = self._rng
+        load = self._environment.load
+        uploads = self._environment.consistency.model.uploads
         self._count += 1
         names = NAMES + load.contested[::2]
         key = rng.choice([*uploads]) if uploads and rng.random() < 0.8 else (rng.choice(names), rng.choice(IDS))
         is_mounted = key[0].startswith(load.names.mounted)
-        upload, known = b"%b %b" % key, uploads.get(key, UploadState())
-        content, number = b"", rng.randint(1, PARTS)
+        upload = b"%b %b" % key
+        known = uploads.get(key, UploadState())
+        content = b""
+        number = rng.randint(1, PARTS)
         match rng.choices(("begin", "part", "copy", "complete", "abort", "list"), (1, 8, 2, 3, 1, 3))[0]:
             case "list":
                 yield from self._list_parts(key)
@@ -50,7 +54,8 @@ class UploadingClient(ScriptedClient):
                 request = b"upload-part %b %d" % (upload, number)
             case "copy":
                 scale = rng.choice((1, 30_000)) if load.big else 1
-                start, length = rng.randrange(3 * scale), rng.randrange(9 * scale)
+                start = rng.randrange(3 * scale)
+                length = rng.randrange(9 * scale)
                 request = b"upload-copy file-0 * %d %d %b %d" % (start, length, upload, number)
             case "complete":
                 content = b" ".join(b"%d" % each for each in sorted(known.parts) if rng.random() < 0.8) or b"1"
@@ -60,7 +65,9 @@ class UploadingClient(ScriptedClient):
         yield from self._change(request + (b" %d\r\n%b\r\n" % (len(content), content) if content else b"\r\n"), content)
 
     def _change(self, request: bytes, content: bytes) -> Script[None]:
-        environment, rng, cluster = self._environment, self._rng, self._environment.cluster
+        environment = self._environment
+        rng = self._rng
+        cluster = self._environment.cluster
         once = RequestId(b"%b/%d" % (self._name.encode(), self._count), 1)
         numbered = b"once %b 1 " % once.client
         if request.startswith((b"upload-begin", b"upload-complete")) and rng.random() < 0.5:
@@ -82,7 +89,8 @@ class UploadingClient(ScriptedClient):
         environment.consistency.saw_index(applied.index)
 
     def _list_parts(self, key: tuple[bytes, bytes]) -> Script[None]:
-        consistency, cluster = self._environment.consistency, self._environment.cluster
+        consistency = self._environment.consistency
+        cluster = self._environment.cluster
         known_index = consistency.known_index
         reply = yield from self._ask(b"parts %b %b %d\r\n" % (*key, PARTS))
         if reply is None or cluster is not self._environment.cluster:

@@ -208,7 +208,8 @@ class Operator(ConnectedClient):
             self._environment.note("operator", self._number, reply.line)
             self._request = b""
         elif gives_reason(reply, Reason.CLIENT_UNKNOWN):
-            self._name, self._number = self._name + b"+", 1
+            self._name = self._name + b"+"
+            self._number = 1
         elif reply.word not in (b"ERR_BUSY", b"ERR_INTERNAL"):
             raise Violation(f"a reply to {self._request!r} that isn't one: {reply}")
         self.think()

@@ -17,7 +17,9 @@ class VerifyingClient(ScriptedClient):
     """Makes checkpoints, and checks the digests of all servers."""
 
     def _script(self) -> Script[None]:
-        environment, rng, servers = self._environment, self._rng, list(self._servers.values())
+        environment = self._environment
+        rng = self._rng
+        servers = list(self._servers.values())
         name = b"%b.%d" % (self._name.encode(), environment.loop.now_us)
         if rng.random() < 0.3:
             rng.choice(servers).checkpoint_to_damage = name

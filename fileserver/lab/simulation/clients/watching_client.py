@@ -72,7 +72,9 @@ class WatchingClient(ConnectedClient):
         super()._lose_connection()
 
     def _replied(self, reply: Reply) -> None:
-        word, fields, known_version = reply.word, reply.fields, self._known_version
+        word = reply.word
+        fields = reply.fields
+        known_version = self._known_version
         if word == b"EVENT" and known_version is not None:
             self._known_version = self._past.check_event(known_version, self._prefix, reply)
         elif word == b"WATCH" and known_version in (None, int(fields[0])):

@@ -81,7 +81,9 @@ class BlobFiles:
         """Return whether a blob's file has all the right bytes."""
         if blob_id not in self._known:  # It was promised, and its upload has ended at that.
             return False
-        disk, path, data = self._server.disk, self._path / file_name(blob_id), self._known[blob_id]
+        disk = self._server.disk
+        path = self._path / file_name(blob_id)
+        data = self._known[blob_id]
         try:
             found = disk.durable_content(path) if after_power_cut else disk.content(path)
         except FileNotFoundError:
@@ -99,7 +101,8 @@ class BlobFiles:
         ids = [it for it in map(id_in, self.names()) if it is not None and it in self._known and self.is_intact(it)]
         if not ids:
             return None
-        disk, blob_id = self._server.disk, rng.choice(ids)
+        disk = self._server.disk
+        blob_id = rng.choice(ids)
         path = self._path / file_name(blob_id)
         self.note_harm(blob_id)
         match how := rng.choice(("rots", "rots", "loses its footer", "is removed", "is unreadable")):
@@ -138,7 +141,8 @@ class BlobFiles:
 
     def check_durable(self) -> None:
         """Check that a power cut would leave every blob that the server needs."""
-        server, snapshot = self._server, self._server.storage.snapshots.latest
+        server = self._server
+        snapshot = self._server.storage.snapshots.latest
         needed = (
             server.cluster.blobs.only_in_files(snapshot.index, server.node.raft.persisted_index) if snapshot else []
         )
@@ -148,7 +152,8 @@ class BlobFiles:
 
     def check_entries(self, stretches: Sequence[Stretch]) -> None:
         """Check that a power cut would leave the blobs of entries that are in the log, or about to be saved."""
-        server, raft = self._server, self._server.node.raft
+        server = self._server
+        raft = self._server.node.raft
         for stretch in stretches:
             for index, entry in enumerate(stretch.entries, stretch.first_index):
                 for blob_id in filter(self._lacks, blobs_in(entry[HEADER_BYTES:]) if needs_attachments(entry) else ()):
@@ -164,7 +169,8 @@ class BlobFiles:
     def check_removal(self, blob_id: BlobId) -> None:
         """Check that the server may remove a file. With no room for its log, it needn't wait until that is saved."""
         server = self._server
-        blobs, index = server.cluster.blobs, server.node.replica.applied_index + 1
+        blobs = server.cluster.blobs
+        index = server.node.replica.applied_index + 1
         is_early = blobs.is_needed(blob_id, server.node.raft.persisted_index)
         if blobs.is_needed(blob_id):
             if not (server.store.is_halfway and blobs.expect_freed(index, blob_id)):
@@ -199,7 +205,8 @@ class BlobFiles:
 
     def check_loaded(self, extent: Extent, done: ReadCallback, pieces: list[bytes] | None) -> None:
         """Check what was loaded for a client, and pass it on."""
-        server, blob_id = self._server, extent.blob.id
+        server = self._server
+        blob_id = extent.blob.id
         server.environment.events["loaded" if pieces else "not loaded"] += 1
         if pieces is not None and b"".join(pieces) != self._known.of((extent,)):
             raise Violation(f"server {server.server_id} has read wrong bytes of {blob_id}")

@@ -103,7 +103,8 @@ class FaultInjector:
             server.disk.space_bytes = None
             server.disk.heal()
             server.disk.crash_at_call = None
-            server.disk.flush_us_min, server.disk.flush_us_max = 100, 1_000
+            server.disk.flush_us_min = 100
+            server.disk.flush_us_max = 1_000
             server.resume()
             self._reconfigure(server, self._environment.options)
             if server.release != server.final_release:
@@ -189,7 +190,8 @@ class FaultInjector:
     # Settings
 
     def _settings(self) -> str | None:
-        environment, servers = self._environment, list(self._servers.values())
+        environment = self._environment
+        servers = list(self._servers.values())
         options = environment.options.reconfigured(self._rng, has_large_state=environment.load.has_large_state)
         environment.consistency.past.limits_vary |= options.history_bytes != environment.options.history_bytes
         environment.consistency.max_file_bytes.add(options.max_file_bytes)
@@ -404,7 +406,8 @@ class FaultInjector:
         disk.flush_us_min = disk.flush_us_max // 2
 
         def recover() -> None:
-            disk.flush_us_min, disk.flush_us_max = 100, 1_000
+            disk.flush_us_min = 100
+            disk.flush_us_max = 1_000
 
         self._environment.loop.after(self._while_us(), recover)
         return f"server {server.server_id}: up to {disk.flush_us_max / 1_000:.0f} ms"
@@ -488,6 +491,7 @@ class FaultInjector:
 
 def _may_use(server: SimulatedServer, blob_id: BlobId) -> bool:
     """Return whether a server refers to a blob, or may do so once it has replayed its log."""
-    sealer, blobs = server.store.sealer, server.cluster.blobs
+    sealer = server.store.sealer
+    blobs = server.cluster.blobs
     is_ahead = blob_id.number >= sealer.next_number and blobs.has_created(blob_id)
     return sealer.table.get(blob_id) is not None or blobs.is_needed(blob_id) or is_ahead

@@ -72,17 +72,20 @@ class Moves:
         return ", ".join(f"server {each} to {place.peer}" for each, place in moved.items())
 
     def _give_list(self, server_id: int) -> None:
-        self._lister, self._lists[server_id] = server_id, self._places
+        self._lister = server_id
+        self._lists[server_id] = self._places
 
     def connects(self, sender: int, receiver: int) -> bool:
         """Return whether a server can send to another one."""
         if not self._moves:
             return True
-        ours, theirs = self._connections.get(sender), self._of(receiver)
+        ours = self._connections.get(sender)
+        theirs = self._of(receiver)
         return ours is not None and theirs is not None and ours.links.get(receiver) is theirs
 
     def _of(self, server_id: int) -> _Connections | None:
-        server, known = self._servers[server_id], self._connections.get(server_id)
+        server = self._servers[server_id]
+        known = self._connections.get(server_id)
         if not server.up:
             return None
         if known is None or known.boots != server.boots:
@@ -94,7 +97,8 @@ class Moves:
 
     def _tick(self) -> None:
         self._environment.loop.after(DIAL_US, self._tick)
-        running, lister = [each for each in self._servers.values() if each.up], self._servers[self._lister]
+        running = [each for each in self._servers.values() if each.up]
+        lister = self._servers[self._lister]
         if running and (lister.retired is not None or lister.has_left):  # The operator chooses another machine.
             self._give_list(running[0].server_id)
             self._connections.pop(self._lister, None)
@@ -122,7 +126,9 @@ class Moves:
 
     def _greet(self, server: SimulatedServer, ours: _Connections, found: int, meant: int) -> _Connections | None:
         """Exchange hellos with the server at an address. Return None if that fails."""
-        own_id, other, theirs = server.server_id, self._servers[found], self._of(found)
+        own_id = server.server_id
+        other = self._servers[found]
+        theirs = self._of(found)
         is_cut = {(own_id, found), (found, own_id)} & self._environment.network.cut
         if theirs is None or other is server or is_cut or server.refuses(other) or other.refuses(server):
             return None
@@ -140,7 +146,8 @@ class Moves:
         """Check that every server learns all new addresses, if all run. Raises Violation."""
         if not self._moves or not all(server.up for server in self._servers.values()):
             return
-        loop, true = self._environment.loop, {each: addresses_of(place) for each, place in self._places.items()}
+        loop = self._environment.loop
+        true = {each: addresses_of(place) for each, place in self._places.items()}
 
         def is_outdated() -> bool:
             return any(server.node.raft.committed_configuration.addresses != true for server in self._servers.values())

@@ -64,7 +64,8 @@ class SimulatedNetwork:
         """Carry a message that leaves its sender at ``leaves_us``, now or soon."""
         self.sent += 1
         link = (sender, receiver)
-        link_quality, rng = self.link_quality, self._rng
+        link_quality = self.link_quality
+        rng = self._rng
         if link in self.cut or (link_quality.loss and rng.random() < link_quality.loss):
             self._lose(link, message, leaves_us)
             return
@@ -73,7 +74,8 @@ class SimulatedNetwork:
             self._carry(link, message, leaves_us)
 
     def _carry(self, link: tuple[int, int], message: bytes, leaves_us: int) -> None:
-        link_quality, rng = self.link_quality, self._rng
+        link_quality = self.link_quality
+        rng = self._rng
         arrives_us = leaves_us + int(
             link_quality.delay_us_min + rng.random() * (link_quality.delay_us_max - link_quality.delay_us_min)
         )

@@ -49,8 +49,10 @@ class Loop:
         Raises:
             Spinning: time doesn't pass.
         """
-        heap, due = self._heap, self._due
-        pop, popleft = heapq.heappop, due.popleft
+        heap = self._heap
+        due = self._due
+        pop = heapq.heappop
+        popleft = due.popleft
         at_once = 0
         while True:
             now_us = self.now_us
@@ -74,7 +76,8 @@ class Loop:
         Raises:
             Spinning: time doesn't pass.
         """
-        heap, due = self._heap, self._due
+        heap = self._heap
+        due = self._due
         at_once = 0
         while goes_on():
             if heap and heap[0][0] <= self.now_us:

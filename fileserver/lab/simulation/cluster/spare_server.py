@@ -22,7 +22,10 @@ _FIRST_DATE_US: Final = 1_600_000_000_000_000
 class SpareServer:
     """Has what a simulated driver needs of a server. Its only faults are those of its connections."""
 
-    up, is_abandoned, boots, server_id = True, False, 1, 0
+    up = True
+    is_abandoned = False
+    boots = 1
+    server_id = 0
 
     def __init__(self, loop: Loop, history_bytes: int, max_file_bytes: int) -> None:
         """Begin without files."""
@@ -71,9 +74,11 @@ class SpareServer:
         self._backend.turn()
         self._service.turn()
         while self._updated:
-            output = (connection := self._updated.popleft()).output
+            connection = self._updated.popleft()
+            output = connection.output
             if not output.is_lost and (client := self._clients.get(connection)):
-                output.sent(len(data := b"".join(output.buffers)))
+                data = b"".join(output.buffers)
+                output.sent(len(data))
                 if data:
                     client(data)
                 if output.is_closed and not output.unsent_bytes:

@@ -35,7 +35,8 @@ class WallClocks:
         """Return the clock of a server that starts. ``is_outvoted`` says that the server is a minority."""
         rng = self._rng
         lasting_us = self._any_error_us() if is_outvoted and server_id == self._wrong_id else rng.randint(0, 300_000)
-        error_us, until_us = lasting_us, self._loop.now_us + rng.randint(1_000_000, SPELL_US_MAX)
+        error_us = lasting_us
+        until_us = self._loop.now_us + rng.randint(1_000_000, SPELL_US_MAX)
 
         def read_us() -> int:
             nonlocal error_us, until_us

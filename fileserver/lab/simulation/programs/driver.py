@@ -50,7 +50,8 @@ class SimulatedDriver:
         self.tasks: Final[dict[_Task, None]] = {}
         self.channels: Final[dict[_Channel, None]] = {}
         self.has_ended = False
-        self.stalls, self.mishaps = self.rng.choice(STALLS), self.rng.choice(MISHAPS)
+        self.stalls = self.rng.choice(STALLS)
+        self.mishaps = self.rng.choice(MISHAPS)
         self.watch_lag_us = 0
         """How long the events of watches are on their way, so that other replies overtake them."""
         self.server_id = min(servers)
@@ -228,7 +229,8 @@ class _Event:
         return self._is_set
 
     async def wait(self, seconds: float = math.inf) -> bool:
-        driver, task = self._driver, self._driver.current
+        driver = self._driver
+        task = self._driver.current
         until = driver.now() + seconds
         while True:
             task.raise_if_cancelled()
@@ -268,9 +270,11 @@ class _Channel:
     async def receive(self, seconds: float) -> bytes:
         if not await self._readable.wait(seconds):
             raise TimeoutError("timed out")
-        rng, received = self._driver.rng, self._received
+        rng = self._driver.rng
+        received = self._received
         count = 1 + int(rng.random() * len(received)) if rng.random() < 0.2 else len(received)
-        data, self._received = bytes(received[:count]), received[count:]
+        data = bytes(received[:count])
+        self._received = received[count:]
         if self.is_quiet():
             self._readable = _Event(self._driver)
         return data
@@ -304,7 +308,8 @@ class _Channel:
         if self._is_silent:
             return
         if driver.rng.random() < driver.mishaps:
-            self._is_silent, data = True, b""
+            self._is_silent = True
+            data = b""
             if driver.rng.random() < 0.5:
                 return
         latency_us = 1 + (driver.watch_lag_us if data.startswith((b"EVENT ", b"CHANGE ")) else 0)

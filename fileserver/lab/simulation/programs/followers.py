@@ -116,7 +116,8 @@ class MirroringProgram(_Follower):
         self._version = 0
 
     async def _round(self) -> None:
-        mirror, now = Mirroring(self._session, self._prefix, self._updated), self._driver.lease_time
+        mirror = Mirroring(self._session, self._prefix, self._updated)
+        now = self._driver.lease_time
         try:
             await mirror.start()
         except NotAppliedError:
@@ -168,7 +169,8 @@ class ObservingProgram(Program):
         return is_no_lock or file.version == (self._leader.version if self._leader else 0)
 
     async def _round(self) -> None:
-        observer, checker = Observer(self._session, self._lock), self._environment.locks
+        observer = Observer(self._session, self._lock)
+        checker = self._environment.locks
         known_index = self._environment.consistency.known_index
         try:
             await self._observe(observer)

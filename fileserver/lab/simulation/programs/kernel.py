@@ -110,7 +110,8 @@ class Kernel:
     def drop_stat(self, node: int) -> None:
         """See KernelCache."""
         if inode := self._inodes.get(node):
-            inode.valid_until, inode.changed = 0.0, next(self._ticks)
+            inode.valid_until = 0.0
+            inode.changed = next(self._ticks)
 
     def drop_content(self, node: int) -> None:
         """See KernelCache."""
@@ -221,7 +222,8 @@ class Kernel:
                     return
                 if target:
                     _require_kind(target, is_directory=S_ISDIR(inode.stat.mode))
-                old, new = (parent.node, leaf), (new_parent.node, new_leaf)
+                old = (parent.node, leaf)
+                new = (new_parent.node, new_leaf)
                 await self._ask(self.file_system.rename, process, *old, *new, may_replace=may_replace)
                 self._entries[new] = self._entries.pop(old, (inode, 0.0))
 
@@ -245,7 +247,8 @@ class Kernel:
             offset = 0
             while True:
                 async with inode.lock.held(is_shared=True):
-                    asked, room = next(self._ticks), iter(range(1, 4))
+                    asked = next(self._ticks)
+                    room = iter(range(1, 4))
                     fits = partial(lambda room, _: bool(next(room, 0)), room)
                     if not (entries := await self._ask(self.file_system.read_directory, handle, offset, fits)):
                         return
@@ -272,7 +275,8 @@ class Kernel:
                     return await finish(self._enter(process, (parent.node, leaf), stat, next(self._ticks)), opened)
             if flags & os.O_EXCL:
                 raise _error(errno.EEXIST)
-            if not S_ISREG((await self._stat(process, inode := _existing(inode))).mode):
+            inode = _existing(inode)
+            if not S_ISREG((await self._stat(process, inode)).mode):
                 raise _error(errno.EISDIR)
             opened = await self._ask(self.file_system.open, process, inode.node, flags & ~os.O_CREAT)
             return await finish(inode, opened)
@@ -292,20 +296,24 @@ class Kernel:
 
     async def read(self, file: OpenFile) -> bytes:
         """Return the whole content."""
-        inode, read = file.inode, partial(self._ask, self.file_system.read, file.opened.handle, 0, PAGE_BYTES)
+        inode = file.inode
+        read = partial(self._ask, self.file_system.read, file.opened.handle, 0, PAGE_BYTES)
         if file.opened.is_direct:
             return await read()
         await self._stat(file.process, inode)
         async with inode.page_lock.held():
             if inode.page is None and inode.size:
-                changed, inode.page = inode.changed, await read()
+                changed = inode.changed
+                inode.page = await read()
                 if len(inode.page) < inode.size and inode.changed == changed:
-                    inode.size, inode.changed = len(inode.page), next(self._ticks)
+                    inode.size = len(inode.page)
+                    inode.changed = next(self._ticks)
             return (inode.page or b"").ljust(inode.size, b"\0")[: inode.size]
 
     async def write(self, file: OpenFile, offset: int, data: bytes) -> None:
         """See pwrite(2), which ignores the offset with O_APPEND."""
-        inode, is_append = file.inode, bool(file.flags & os.O_APPEND)
+        inode = file.inode
+        is_append = bool(file.flags & os.O_APPEND)
         async with inode.lock.held():
             if not file.opened.is_direct:
                 await self._stat(file.process, inode)
@@ -320,7 +328,8 @@ class Kernel:
 
     async def truncate(self, file: OpenFile, size: int) -> None:
         """See ftruncate(2)."""
-        inode, change = file.inode, StatChange(size=size)
+        inode = file.inode
+        change = StatChange(size=size)
         async with inode.lock.held():
             stat = await self._ask(self.file_system.set_stat, file.process, inode.node, change, file.opened.handle)
             self._update(inode, stat, next(self._ticks))
@@ -385,7 +394,8 @@ class Kernel:
 
     async def _parent(self, process: Process, path: bytes, is_retry: bool) -> tuple[Inode, bytes]:
         *leaves, leaf = path.split(b"/")
-        _require_kind(parent := await self._walk(process, leaves, is_retry), is_directory=True)
+        parent = await self._walk(process, leaves, is_retry)
+        _require_kind(parent, is_directory=True)
         await self._stat(process, parent)  # The kernel checks the mode of every directory on a path.
         return parent, leaf
 
@@ -417,7 +427,8 @@ class Kernel:
         self._in_use[process].append(inode)
         if valid_until > self._driver.now() and not is_forced:
             return inode
-        asked, stat = next(self._ticks), None
+        asked = next(self._ticks)
+        stat = None
         with suppress(OSError):
             stat = await self._ask(self.file_system.lookup, process, *name)
         is_cached = name in self._entries and self._entries[name][0] is inode
@@ -456,7 +467,8 @@ class Kernel:
         if inode.valid_until > self._driver.now() and not is_forced:
             return inode.stat._replace(size=inode.size)
         asked = next(self._ticks)
-        self._update(inode, stat := await self._ask(self.file_system.stat, process, inode.node), asked)
+        stat = await self._ask(self.file_system.stat, process, inode.node)
+        self._update(inode, stat, asked)
         return stat
 
     def _update(self, inode: Inode, stat: Stat, asked: int) -> None:
@@ -467,7 +479,9 @@ class Kernel:
             return
         if inode.size != stat.size:
             inode.page = None
-        inode.stat, inode.size, inode.changed = stat, stat.size, next(self._ticks)
+        inode.stat = stat
+        inode.size = stat.size
+        inode.changed = next(self._ticks)
         inode.valid_until = self._driver.now() + stat.cache_seconds
 
     async def _drop_page(self, inode: Inode) -> None:
@@ -488,7 +502,9 @@ class Kernel:
         Time doesn't count while the machine is stalled.
         """
         await self._pass(LATENCY_US_MAX)
-        driver, has_ended, asked_us = self._driver, False, self._driver.awake_us
+        driver = self._driver
+        has_ended = False
+        asked_us = self._driver.awake_us
         allowed_us = int((self._timeout_seconds + extra_seconds + SLACK_SECONDS) * 1e6)
 
         def check() -> None:

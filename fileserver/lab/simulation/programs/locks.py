@@ -86,7 +86,10 @@ class LockingProgram(Program):
             await task.join()
 
     async def _contend(self) -> None:
-        rng, driver, checker, value = self._rng, self._driver, self._environment.locks, self._next_value()
+        rng = self._rng
+        driver = self._driver
+        checker = self._environment.locks
+        value = self._next_value()
         terms = Terms(self._lock, value, rng.choice(LEASE_SECONDS), rng.choice(WAIT_SECONDS))
         contender = _WatchedContender(self._session, terms, self._waiters)
         contender.checker = checker
@@ -118,7 +121,9 @@ class LockingProgram(Program):
             raise error
 
     async def _hold(self, holding: Holding, value: bytes, checker: LockChecker) -> None:
-        driver, version, ends_at = self._driver, holding.lock_file.version, 0.0
+        driver = self._driver
+        version = holding.lock_file.version
+        ends_at = 0.0
 
         def check() -> None:
             nonlocal ends_at
@@ -143,7 +148,9 @@ class OldLockingProgram(LockingProgram):
     """
 
     async def _round(self) -> None:
-        now, checker, value = self._driver.lease_time, self._environment.locks, self._next_value()
+        now = self._driver.lease_time
+        checker = self._environment.locks
+        value = self._next_value()
         seconds = max(LEASE_SECONDS)
         with suppress(VersionError, NoSuchFileError, *_NO_OUTCOME), _unless_over_quota():
             ends_at = now() + seconds

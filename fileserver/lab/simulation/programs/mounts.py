@@ -93,7 +93,8 @@ class Mount:
         self.has_faults = True
         if not has_faults:
             self.heal()
-        options, links = environment.options, environment.options.link_quality
+        options = environment.options
+        links = environment.options.link_quality
         is_slow = options.pass_us or options.turn_us or options.apply_us or links.delay_us_max > 2_000
         is_hindered = is_slow or environment.load.limits_mounts
         self.is_calm = not (has_faults or options.faults or links.loss or links.long_delays or is_hindered)
@@ -101,7 +102,8 @@ class Mount:
         timeout_seconds = self.driver.rng.choice(TIMEOUT_SECONDS)
         self.kernel: Final = Kernel(self.driver, timeout_seconds)
         self._session: Final = _Session(self.driver, self.driver.addresses, timeout_seconds, name.encode())
-        self._session.kernel, self._session.clock = self.kernel, self.driver
+        self._session.kernel = self.kernel
+        self._session.clock = self.driver
         environment.consistency.mounts.add(name.encode())
         folder = environment.load.names.mounted
         mounted = MountOptions(
@@ -290,7 +292,8 @@ class CheckedProcess:
         self._tell(f"lock {descriptor.number} {lock}")
         refusal = errno.EINTR if wait_seconds else errno.EAGAIN
         await self._result(self._kernel.lock(descriptor.file, lock, wait_seconds), expected=refusal)
-        since, self._holder = self._checker.holds(holder), holder
+        since = self._checker.holds(holder)
+        self._holder = holder
         self.mount.oldest_state = max(self.mount.oldest_state, self._checker.handed_over(holder))
         try:
             yield since
@@ -348,12 +351,15 @@ class _RandomProcess(CheckedProcess):
 
     def _new_path(self, kind: int) -> bytes:
         rng = self._rng
-        leaf = rng.choice(LEAVES if rng.random() < 0.1 else LEAVES[:2] if kind == S_IFDIR else LEAVES[2:])
+        usual_leaves = LEAVES[:2] if kind == S_IFDIR else LEAVES[2:]
+        leaf = rng.choice(LEAVES if rng.random() < 0.1 else usual_leaves)
         return leaf if rng.random() < 0.4 else self._old_path(S_IFDIR) + b"/" + leaf
 
     async def _change_names(self) -> None:
-        rng, kind = self._rng, self._rng.choice((S_IFDIR, S_IFREG))
-        old, new = self._old_path(kind, kind if kind == S_IFDIR else S_IFLNK), self._new_path(kind)
+        rng = self._rng
+        kind = self._rng.choice((S_IFDIR, S_IFREG))
+        old = self._old_path(kind, kind if kind == S_IFDIR else S_IFLNK)
+        new = self._new_path(kind)
         match rng.choices(range(4), (2, 4, 6 if len(self._checker.paths()) > PATHS_ENOUGH + 4 else 2, 1))[0]:
             case 0:
                 await self.make(new, S_IFDIR if kind == S_IFDIR or rng.random() < 0.7 else S_IFLNK)
@@ -404,7 +410,8 @@ class _RandomProcess(CheckedProcess):
 
     async def _use_locks(self) -> None:
         """Open the files first, so that only the lock can bring them up to date."""
-        rng, flags = self._rng, os.O_RDWR | os.O_CREAT
+        rng = self._rng
+        flags = os.O_RDWR | os.O_CREAT
         async with self.open(DATA, flags) as data, self.open(FLOCKED, flags) as other:
             await self._use(data)
             for _ in range(rng.randint(1, 3)):
@@ -463,7 +470,9 @@ class MountingProgram(Program):
             self._mount.kill()
 
     async def _round(self) -> None:
-        rng, driver, self._mounts = self._rng, self._driver, self._mounts + 1
+        rng = self._rng
+        driver = self._driver
+        self._mounts = self._mounts + 1
         has_faults = self._has_faults and rng.random() < 0.7
         self._mount = mount = Mount(
             self._environment,

@@ -49,7 +49,8 @@ class RequestingProgram(Program):
         self._source = RequestSource(environment, self._rng, FIRST_NUMBER + number, b"", insistent=True)
 
     async def _round(self) -> None:
-        rng, driver = self._rng, self._driver
+        rng = self._rng
+        driver = self._driver
         requests = [each for _ in range(rng.randint(1, 4)) for each in self._source.next_requests()]
         requests = [each for each in requests if not (each.is_about_the_past or isinstance(each.operation, ReadRange))]
         tasks = [driver.spawn(partial(self._ask, each), "request") for each in requests]
@@ -60,7 +61,8 @@ class RequestingProgram(Program):
             await task.join()
 
     async def _ask(self, request: Request) -> None:
-        environment, cluster = self._environment, self._environment.cluster
+        environment = self._environment
+        cluster = self._environment.cluster
         request.once = ANY_IDENTITY if request.commands else None
         request.known_index = environment.consistency.known_index
         environment.asks(request, self._driver.server_id)

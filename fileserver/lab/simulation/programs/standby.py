@@ -46,14 +46,16 @@ class StandbyProgram(Program):
         return not consistency.past.has_history or self._difference(counts) is None
 
     def _replace_target(self) -> None:
-        environment, history_bytes = self._environment, self._rng.choice((1000, 1 << 20))
+        environment = self._environment
+        history_bytes = self._rng.choice((1000, 1 << 20))
         self._model = environment.consistency.model
         self._target = SpareServer(environment.loop, history_bytes, environment.options.max_file_bytes)
         self._driver.add_route(_ADDRESS, cast("SimulatedServer", self._target))
         self._samples.clear()
 
     async def _round(self) -> None:
-        driver, consistency = self._driver, self._environment.consistency
+        driver = self._driver
+        consistency = self._environment.consistency
         if self._model is not consistency.model:
             self._replace_target()
         source, target = (
@@ -85,7 +87,8 @@ class StandbyProgram(Program):
         counts: dict[bytes, int] = {}
         while self._samples and self._samples[0][0] < self._driver.lease_time() - behind_seconds - 1e-6:
             counts = self._samples.popleft()[1]
-        index = change.left.index if (change := self._model.changes.get(version)) else 0
+        change = self._model.changes.get(version)
+        index = change.left.index if change else 0
         for name, states in self._model.past.items():
             older = sum(each.index < index for each in states)
             written = next((at for at, each in enumerate(states, 1) if each.version == version), 0)

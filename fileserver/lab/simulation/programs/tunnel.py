@@ -40,7 +40,8 @@ class TunnelledDriver(SimulatedDriver):
             return await super().connect(server, self.rng.choice([*self._members]), until)
         if self.rng.random() >= TWINS:
             return await super().connect(server, endpoint, until)
-        own_id, members = self._members[endpoint], self._members.items()
+        own_id = self._members[endpoint]
+        members = self._members.items()
         servers = [MemberStatus(id=server_id, client=str(address)) for address, server_id in members]
         return _ToTwin(ServerStatus(id=own_id, cluster=self._name, cluster_id="7", leader=own_id, servers=servers))
 

@@ -282,7 +282,8 @@ REMOVED: Final = frozenset({"spare-us", "round-patience-us"})
 def draw(seed: int) -> Scenario:
     """Draw everything from a seed."""
     rng = Random(f"options {seed}")
-    options, load = RunOptions.draw(rng), Load.draw(rng)
+    options = RunOptions.draw(rng)
+    load = Load.draw(rng)
     options = attrs.evolve(options, old_servers=rng.choice((0.0, 0.0, 0.5, 1.0)))
     load = attrs.evolve(load, greedy=rng.choice((0.0, 0.0, 0.03)))
     load = attrs.evolve(load, programs=rng.choice((0, 0, 0, 1)), followers=rng.choice((0, 0, 0, 2)))
@@ -316,7 +317,8 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, big=rng.choice((0.03, 0.06)) * (1 if load.think_us < 1_000_000 else 5))
         options = options.with_much_large_content()
     if Random(f"medium content {seed}").random() < MEDIUM_CONTENT and not load.initial_files:
-        load, options = attrs.evolve(load, medium=0.3), options.with_much_large_content()
+        load = attrs.evolve(load, medium=0.3)
+        options = options.with_much_large_content()
     if (load.big or load.medium) and rng.random() < 0.5:
         options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
     return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)

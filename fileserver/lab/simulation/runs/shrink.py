@@ -77,7 +77,8 @@ class Search:
 
     def smallest(self, trial: Trial, failure: Failure) -> tuple[Trial, Failure]:
         """Return the smallest trial that fails like this one, and its failure."""
-        best, why = attrs.evolve(trial, values=settings.values_of(trial.scenario())), failure
+        best = attrs.evolve(trial, values=settings.values_of(trial.scenario()))
+        why = failure
         needed: set[str] = set()
         """Changes after which the run didn't fail any more."""
         is_smaller = False

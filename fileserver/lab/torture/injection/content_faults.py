@@ -24,10 +24,13 @@ async def content_rot(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
 
     The first server also loses content that the clients use. Only that one does, so that good copies remain.
     """
-    (server,), random = servers, Random(f"{run.servers.ids} {fault}")
+    (server,) = servers
+    random = Random(f"{run.servers.ids} {fault}")
     directory = run.servers.directory_of(server) / DIRECTORY_NAME
-    name, content = b"rot/%d" % server, random.randbytes(_CONTENT_BYTES)
-    step, removes = "store a large file", fault.number % 2 == 0
+    name = b"rot/%d" % server
+    content = random.randbytes(_CONTENT_BYTES)
+    step = "store a large file"
+    removes = fault.number % 2 == 0
     with trio.move_on_after(BACK_SECONDS):
         for through in cycle(run.servers.ids):
             if (await run.ask(through, b"write %b %d\r\n%b" % (name, len(content), content))).word == b"OK":

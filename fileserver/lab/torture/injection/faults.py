@@ -96,7 +96,8 @@ class Run:
 
     async def ask(self, server: int, request: bytes, seconds: float = 3.0) -> Reply:
         """Send a request, and return its reply, or an error if none comes in time."""
-        stream, replies = await connect(self.servers.config.server(server).client), ReplyBuffer()
+        stream = await connect(self.servers.config.server(server).client)
+        replies = ReplyBuffer()
         if stream is not None:
             async with stream:
                 with trio.move_on_after(seconds), suppress(trio.BrokenResourceError):

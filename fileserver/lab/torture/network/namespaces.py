@@ -47,7 +47,8 @@ def _call(name: str, *arguments: int) -> None:
 
 def _enter(flags: int) -> None:
     """Enter new namespaces; in a new user namespace, become root. Raises OSError."""
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     _call("unshare", flags)
     if flags & _NEW_USERS:
         Path("/proc/self/setgroups").write_text("deny")

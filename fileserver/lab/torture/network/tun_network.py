@@ -35,7 +35,11 @@ from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.network.shapes import Link
 
 DEVICE = Path("/dev/net/tun")
-_CLIENT_PORT, _HTTP_PORT, _PEER_PORT, _S3_PORT, _PROBE_PORT = 8080, 8180, 9080, 8380, 7
+_CLIENT_PORT = 8080
+_HTTP_PORT = 8180
+_PEER_PORT = 9080
+_S3_PORT = 8380
+_PROBE_PORT = 7
 _TABLE = 77
 _SET_INTERFACE = 0x400454CA
 _TUN_WITHOUT_HEADER = 0x0001 | 0x1000
