@@ -45,6 +45,11 @@ class _Head:
     def end(self) -> int:
         return self.offset + len(self.data)
 
+    def is_continued_by(self, handle: int, thread: int, offset: int) -> bool:
+        """Return whether a write is the rest that this head still waits for."""
+        is_same_writer = handle == self.handle and thread == self.thread
+        return is_same_writer and offset == self.end and not self.is_complete.is_set()
+
 
 class CachedAppends:
     """The heads of one mount. The kernel runs one write on a node at a time, so a node has at most one."""
@@ -57,14 +62,16 @@ class CachedAppends:
     async def append(self, node: int, thread: int, handle: int, offset: int, data: bytes) -> None:
         """Take a head, its rest, or a whole append. The offset is where the kernel believes the file to end."""
         head = self.heads.get(node)
-        if head and not head.is_complete.is_set() and (head.handle, head.thread, head.end) == (handle, thread, offset):
+        if head is not None and head.is_continued_by(handle, thread, offset):
             head.data += data
             await self.finish(node)
             if head.error is not None:
                 raise head.error
             return
         await self.finish(node)
-        if offset % mmap.PAGESIZE and offset % mmap.PAGESIZE + len(data) == mmap.PAGESIZE:
+        offset_in_page = offset % mmap.PAGESIZE
+        may_be_head = offset_in_page > 0 and offset_in_page + len(data) == mmap.PAGESIZE
+        if may_be_head:
             head = self.heads[node] = _Head(handle, thread, offset, data)
             head.task = asyncio.create_task(self._append_when_complete(node, head))
         else:
@@ -84,7 +91,7 @@ class CachedAppends:
     async def precede(self, opcode: int, node: int, thread: int, body: bytes) -> None:
         """Wait for the heads that have to be appended before a request."""
         for place, head in [*self.heads.items()]:
-            is_own = thread == head.thread != 0  # All threads outside our namespace of processes have the id 0.
+            is_own = thread != 0 and thread == head.thread  # All threads outside our PID namespace have the id 0.
             if opcode == Opcode.READ:  # The rest may need the pages: as its source, or because they follow the head.
                 _, offset, size, _, _ = wire.IO_IN.unpack_from(body)
                 must_wait = node == place and head.offset < offset + size <= head.end

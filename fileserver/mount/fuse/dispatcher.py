@@ -87,7 +87,8 @@ class Dispatcher:
 
     async def restrict(self, handlers: dict[int, Handler]) -> None:
         """Refuse all other requests from now on, and wait for the running calls. Waits for locks are interrupted."""
-        self._handlers, self._default_error = handlers, errno.ENOTCONN
+        self._handlers = handlers
+        self._default_error = errno.ENOTCONN
         calls = [*self._waiting.values(), *self._abandoned.values()]
         for call in calls:
             call.request.is_interrupted = True
@@ -96,8 +97,9 @@ class Dispatcher:
 
     def _handle_other(self, request: FuseRequest) -> None:
         if request.opcode == Opcode.INTERRUPT:
-            number = request.body[: wire.NUMBER.size].ljust(wire.NUMBER.size)
-            if call := self._waiting.get(*wire.NUMBER.unpack(number)):  # Otherwise the reply is on its way.
+            padded = request.body[: wire.NUMBER.size].ljust(wire.NUMBER.size)
+            (number,) = wire.NUMBER.unpack(padded)
+            if call := self._waiting.get(number):  # Otherwise the reply is on its way.
                 call.request.is_interrupted = True
                 if call.request.opcode == Opcode.SETLKW:  # Give the call time to end by itself, with EINTR.
                     call.began_at = self._loop.time()
@@ -123,14 +125,17 @@ class Dispatcher:
                 earlier = [each.task for each in self._abandoned.values() if each.request.node == request.node]
                 if earlier:
                     await asyncio.wait(earlier)
-            error, body = 0, await handler(request) or b""
+            body = await handler(request) or b""
+            error = 0
         except Exception as problem:  # noqa: BLE001 - a bug costs only this request
-            error, body = _number_of(problem, request), b""
+            error = _number_of(problem, request)
+            body = b""
             if error == errno.EINTR and request.opcode not in self._handlers:
                 error = errno.ENOTCONN  # Without a signal, the caller would see ERESTARTSYS.
         self._waiting.pop(request.number, None)
         if request.number not in self._abandoned and self._reply(request, error, body):
             return
+        # The kernel never got this result, so it won't release the handle or forget the lookups in it.
         try:
             if not error:
                 await self._operations.undo(request, body)
@@ -154,19 +159,23 @@ class Dispatcher:
 
     def _check_callers(self) -> None:
         """Abandon calls. This polls, because the kernel reports only the first signal of a call, and none at exit."""
-        self._check = self._loop.call_later(_CHECK_SECONDS, self._check_callers) if self._waiting else None
+        self._check = None
+        if self._waiting:
+            self._check = self._loop.call_later(_CHECK_SECONDS, self._check_callers)
         slow_before = self._loop.time() - PATIENCE_SECONDS
         # A dying program closes its files next, and mustn't have to wait anew for each of them.
         dying = {call.request.pid for call in self._abandoned.values()}
         for call in self._waiting.values():
             request = call.request
             may_have_signal = request.is_interrupted or request.opcode == Opcode.FLUSH
-            if may_have_signal and call.probe is None and (call.began_at < slow_before or request.pid in dying):
+            is_overdue = call.began_at < slow_before or request.pid in dying
+            if may_have_signal and is_overdue and call.probe is None:
                 call.probe = self._loop.create_task(self._abandon_if_dying(call))
 
     async def _abandon_if_dying(self, call: _Call) -> None:
         request = call.request
-        if await self._loop.run_in_executor(self._probes, is_dying, request.pid) and request.number in self._waiting:
+        is_caller_dying = await self._loop.run_in_executor(self._probes, is_dying, request.pid)
+        if is_caller_dying and request.number in self._waiting:  # The call may have finished during the probe.
             self._abandoned[request.number] = self._waiting.pop(request.number)
             self._reply(request, errno.EIO)
         call.probe = None
@@ -174,8 +183,8 @@ class Dispatcher:
 
 def _number_of(problem: Exception, request: FuseRequest) -> int:
     """Return the error number for the caller, and log the exception if it is unexpected."""
-    if isinstance(problem, OSError) and 0 < (number := problem.errno or 0) < _ERROR_NUMBER_END:
-        return number
+    if isinstance(problem, OSError) and problem.errno is not None and 0 < problem.errno < _ERROR_NUMBER_END:
+        return problem.errno
     _log.error("%s has failed", Opcode(request.opcode).name, exc_info=problem)
     return errno.EIO
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.client.plain_asyncio import wake
 from fileserver.mount.fuse import invalidator, wire
@@ -24,6 +24,14 @@ _NAMES_MAX: Final = 100_000
 """If this many invalidations wait, further names are left to expire, which they do before their turn would come."""
 _PER_PACKET: Final = invalidator.PACKET_BYTES_MAX // 512
 _FUSE_DEV_IOC_CLONE: Final = 0x8004_E500
+
+
+class _Waiter(NamedTuple):
+    """A call of `Invalidations.settle`."""
+
+    needed: int
+    """It returns once this many notifications are done."""
+    future: asyncio.Future[None]
 
 
 class Invalidations:
@@ -43,12 +51,12 @@ class Invalidations:
         self._is_busy = False
         self._sent = 0
         self._done = 0
-        self._waiters: Final = deque[tuple[int, asyncio.Future[None]]]()
-        """Each waits until this many notifications are done."""
+        self._waiters: Final = deque[_Waiter]()
 
     def start(self, device: int, top: Path, *, can_expire: bool, on_failure: Callable[[], None]) -> None:
         """Start the process. ``on_failure`` is called if it ends early. Raises OSError."""
-        self._device, self._can_expire = device, can_expire
+        self._device = device
+        self._can_expire = can_expire
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs, open(DEVICE, "r+b", buffering=0) as clone:
             fcntl.ioctl(clone, _FUSE_DEV_IOC_CLONE, wire.FLAGS.pack(device))
@@ -63,11 +71,12 @@ class Invalidations:
                 start_new_session=True,  # It has to survive a SIGKILL for our process group.
             )
         self._socket = ours
-        self._is_busy, self._sent = True, 1  # Looking at the top counts as the first packet.
+        self._is_busy = True
+        self._sent = 1  # The process begins with a stat of the mount point, which counts as the first packet.
         self._loop.add_reader(ours.fileno(), self._receive, ours, on_failure)
 
     def close(self) -> None:
-        """Let the process end, and wake all who wait."""
+        """Let the process exit, and wake all waiters."""
         if self._socket is not None:
             self._loop.remove_reader(self._socket.fileno())
             self._socket.close()
@@ -75,7 +84,7 @@ class Invalidations:
         self._queued.clear()
         self._done = self._sent
         while self._waiters:
-            wake(self._waiters.popleft()[1])
+            wake(self._waiters.popleft().future)
 
     def join(self) -> None:
         """Wait for the end of the process, after `close` and after the device was closed."""
@@ -85,8 +94,11 @@ class Invalidations:
 
     def drop_stat(self, node: int) -> None:
         """See `KernelCache`."""
-        send = self._notify if self._done else self._queue  # Nothing may overtake the look at the top.
-        send(wire.encode_node_invalidation(node, with_content=False))
+        notification = wire.encode_node_invalidation(node, with_content=False)
+        if self._done:
+            self._notify(notification)
+        else:  # Nothing may overtake the first stat of the mount point.
+            self._queue(notification)
 
     def extend(self, node: int, size: int) -> None:
         """See `KernelCache`."""
@@ -116,10 +128,11 @@ class Invalidations:
 
     async def settle(self) -> None:
         """See `KernelCache`."""
-        if (count := self._sent + len(self._queued)) > self._done:
-            waiter = self._loop.create_future()
-            self._waiters.append((count, waiter))
-            await waiter
+        needed = self._sent + len(self._queued)
+        if needed > self._done:
+            future = self._loop.create_future()
+            self._waiters.append(_Waiter(needed, future))
+            await future
 
     def _queue(self, notification: bytes) -> None:
         if self._socket is not None:
@@ -142,8 +155,8 @@ class Invalidations:
         with suppress(ConnectionError):
             if source.recv(1):
                 self._done = self._sent
-                while self._waiters and self._waiters[0][0] <= self._done:
-                    wake(self._waiters.popleft()[1])
+                while self._waiters and self._waiters[0].needed <= self._done:
+                    wake(self._waiters.popleft().future)
                 self._send()
                 return
         self.close()

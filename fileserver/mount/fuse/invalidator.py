@@ -32,7 +32,8 @@ def main() -> None:
     """Write notifications until the mount's process closes the socket."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # A service manager signals all processes at once.
         signal.signal(number, signal.SIG_IGN)
-    mount, device = socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2])
+    mount = socket.socket(fileno=int(sys.argv[1]))
+    device = int(sys.argv[2])
     writer = threading.Thread(target=_write_notifications, args=(mount, device, sys.argv[3]))
     writer.start()
     hangup = select.poll()
@@ -56,7 +57,8 @@ def _write_notifications(mount: socket.socket, device: int, top: str) -> None:
         while packet := mount.recv(PACKET_BYTES_MAX):
             start = 0
             while start < len(packet):
-                end = start + struct.unpack_from("=I", packet, start)[0]
+                (length,) = struct.unpack_from("=I", packet, start)
+                end = start + length
                 with suppress(OSError):  # The kernel doesn't know the node or name.
                     os.write(device, packet[start:end])
                 start = end

@@ -99,16 +99,18 @@ def _probe(typed: str) -> tuple[Path, int]:
 
 
 def _is_ours(directory: Path) -> bool:
-    return (listed := _listed_at(directory)) is not None and listed.kind == f"fuse.{_SUBTYPE}"
+    listed = _listed_at(directory)
+    return listed is not None and listed.kind == f"fuse.{_SUBTYPE}"
 
 
 def _listed_at(directory: Path) -> _Listed | None:
     """Return the topmost mount on a directory, without touching the directory."""
     escaped = re.sub(rb"[ \t\n\\]", lambda found: b"\\%03o" % ord(found[0]), bytes(directory))
     for line in reversed(Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]):
-        fields = line.split(b" ")
-        if fields[4] == escaped:
-            return _Listed(fields[2], os.fsdecode(fields[fields.index(b"-") + 1]))
+        _, _, device_number, _, mount_point, *rest = line.split(b" ")
+        if mount_point == escaped:
+            kind = rest[rest.index(b"-") + 1]  # A dash ends the optional fields.
+            return _Listed(device_number, os.fsdecode(kind))
     return None
 
 
@@ -120,7 +122,10 @@ class MountPoint:
         self._directory: Final = directory
         name = re.sub(r"[^\w./:@+-]", "_", source, flags=re.ASCII)[:200]
         options = ["nosuid", "nodev", "default_permissions", f"subtype={_SUBTYPE}", f"fsname={name}"]
-        options += ["ro"] * is_read_only + ["allow_other"] * allows_others
+        if is_read_only:
+            options.append("ro")
+        if allows_others:
+            options.append("allow_other")
         ours, theirs = socket.socketpair()
         with ours:
             with theirs:

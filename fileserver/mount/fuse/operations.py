@@ -101,14 +101,17 @@ class Operations:
     async def undo(self, request: FuseRequest, reply: bytes) -> None:
         """Give back the handle and the lookups in a reply that the kernel never got."""
         if request.opcode in {Opcode.OPEN, Opcode.CREATE}:
-            await self._files.release(wire.OPEN_OUT.unpack(reply[-wire.OPEN_OUT.size :])[0])
+            handle, _ = wire.OPEN_OUT.unpack(reply[-wire.OPEN_OUT.size :])
+            await self._files.release(handle)
         elif request.opcode == Opcode.OPENDIR:
-            self._files.release_directory(wire.OPEN_OUT.unpack(reply)[0])
+            handle, _ = wire.OPEN_OUT.unpack(reply)
+            self._files.release_directory(handle)
         elif request.opcode == Opcode.READDIRPLUS:
             for node in wire.nodes_in_listing(reply):
                 self._files.forget(node, 1)
         if request.opcode in _FINDS_NODE:
-            self._files.forget(wire.NUMBER.unpack_from(reply)[0], 1)
+            (node,) = wire.NUMBER.unpack_from(reply)
+            self._files.forget(node, 1)
 
     # Names
 
@@ -141,9 +144,12 @@ class Operations:
 
     async def _rename(self, request: FuseRequest) -> None:
         if request.opcode == Opcode.RENAME2:
-            (new_parent, flags), start = wire.RENAME2_IN.unpack_from(request.body), wire.RENAME2_IN.size
+            new_parent, flags = wire.RENAME2_IN.unpack_from(request.body)
+            start = wire.RENAME2_IN.size
         else:
-            (new_parent,), flags, start = wire.NUMBER.unpack_from(request.body), 0, wire.NUMBER.size
+            (new_parent,) = wire.NUMBER.unpack_from(request.body)
+            flags = 0
+            start = wire.NUMBER.size
         if flags & ~wire.RENAME_NOREPLACE:
             raise OSError(errno.EINVAL, "exchanges and whiteouts aren't supported")
         leaf, new_leaf = names_in(request.body, start, 2)
@@ -198,7 +204,8 @@ class Operations:
 
     async def _write(self, request: FuseRequest) -> bytes:
         handle, offset, size, write_flags, flags = wire.IO_IN.unpack_from(request.body)
-        if len(data := request.body[wire.IO_IN.size :]) != size:
+        data = request.body[wire.IO_IN.size :]
+        if len(data) != size:
             raise MalformedError(f"a write of {size} bytes has {len(data)}")
         if write_flags & wire.WRITE_FROM_CACHE:
             await self._files.write_late(handle, offset, data)
@@ -267,7 +274,9 @@ class Operations:
 def _lock_in(request: FuseRequest) -> tuple[int, FileLock, int]:
     """Return the handle, the lock and its type."""
     handle, owner, start, last, kind, pid, flags = wire.LOCK_IN.unpack_from(request.body)
-    return handle, FileLock(owner, kind == fcntl.F_WRLCK, start, last, bool(flags & wire.LOCK_IS_FLOCK), pid), kind
+    is_exclusive = kind == fcntl.F_WRLCK
+    is_flock = bool(flags & wire.LOCK_IS_FLOCK)
+    return handle, FileLock(owner, is_exclusive, start, last, is_flock, pid), kind
 
 
 def _refusal(number: int) -> Handler:

@@ -48,7 +48,8 @@ class Mount:
 
     def end(self, failure: str | None = None) -> None:
         """Let `serve` unmount, save and return; with a ``failure``, it raises MountBrokeError instead."""
-        self._failure = self._failure or failure
+        if self._failure is None:
+            self._failure = failure
         self._files.begin_to_end()
         self._ending.set()
         if self._starting is not None:
@@ -107,9 +108,12 @@ class Mount:
         if (major, minor) < (wire.MAJOR, wire.MINOR_MIN):
             raise MountError(f"this kernel has version {major}.{minor} of FUSE: mounting needs Linux 4.20 or later")
         if offered & Feature.INIT_EXT:
-            offered |= wire.FLAGS.unpack_from(request.body, wire.INIT_IN.size)[0] << 32
-        # The past never changes, so its locks concern only this machine, and are left to the kernel.
-        features = offered & (FEATURES if self._options.at is None else FEATURES & ~int(_LOCKS))
+            (more_features,) = wire.FLAGS.unpack_from(request.body, wire.INIT_IN.size)
+            offered |= more_features << 32
+        features = offered & FEATURES
+        if self._options.at is not None:
+            # The past never changes, so its locks concern only this machine, and are left to the kernel.
+            features &= ~int(_LOCKS)
         self._files.can_map_direct_files = bool(features & Feature.DIRECT_IO_ALLOW_MMAP)
         reply = wire.encode_init(read_ahead_bytes, features, mmap.PAGESIZE)
         device.write(wire.REPLY.pack(wire.REPLY.size + len(reply), 0, request.number) + reply)

@@ -75,9 +75,15 @@ class Feature(IntFlag):
     DIRECT_IO_ALLOW_MMAP = 1 << 36
 
 
-SET_MODE, SET_UID, SET_GID, SET_SIZE, SET_ATIME, SET_MTIME, SET_HANDLE, SET_ATIME_NOW, SET_MTIME_NOW = (
-    1 << bit for bit in range(9)
-)
+SET_MODE: Final = 1 << 0
+SET_UID: Final = 1 << 1
+SET_GID: Final = 1 << 2
+SET_SIZE: Final = 1 << 3
+SET_ATIME: Final = 1 << 4
+SET_MTIME: Final = 1 << 5
+SET_HANDLE: Final = 1 << 6
+SET_ATIME_NOW: Final = 1 << 7
+SET_MTIME_NOW: Final = 1 << 8
 WRITE_FROM_CACHE: Final = 1
 WRITE_IS_DIRECT: Final = 2
 """``FUSE_WRITE_LOCKOWNER``, which the kernel sets for the writes that bypass its cache."""
@@ -140,17 +146,28 @@ class MalformedError(ValueError):
 def names_in(body: bytes, start: int, count: int) -> list[bytes]:
     """Return the names that make up the rest of a request. Raises MalformedError."""
     names = body[start:].split(b"\0")
-    if names.pop() or len(names) != count or not all(names):
+    unterminated = names.pop()
+    if unterminated or len(names) != count or not all(names):
         raise MalformedError(f"expected {count} names, each ending with a zero byte")
     return names
 
 
 def encode_init(read_ahead_bytes: int, features: int, page_bytes: int) -> bytes:
     """Return the reply to INIT."""
-    background_max, congested_at, time_step_ns = 64, 48, 1
+    background_max = 64
+    congested_at = 48
+    time_step_ns = 1
     return _INIT_OUT.pack(
-        *(MAJOR, MINOR, read_ahead_bytes, features & 0xFFFF_FFFF, background_max, congested_at),
-        *(WRITE_BYTES_MAX, time_step_ns, WRITE_BYTES_MAX // page_bytes, features >> 32),
+        MAJOR,
+        MINOR,
+        read_ahead_bytes,
+        features & 0xFFFF_FFFF,
+        background_max,
+        congested_at,
+        WRITE_BYTES_MAX,
+        time_step_ns,
+        WRITE_BYTES_MAX // page_bytes,
+        features >> 32,
     )
 
 
@@ -176,12 +193,18 @@ def encode_entry(stat: Stat) -> bytes:
 
 def encode_opened(opened: Opened) -> bytes:
     """Return the reply to OPEN. It begins with the handle."""
-    return OPEN_OUT.pack(opened.handle, opened.is_direct * _OPEN_DIRECT_IO | opened.keeps_content * _OPEN_KEEP_CACHE)
+    flags = 0
+    if opened.is_direct:
+        flags |= _OPEN_DIRECT_IO
+    if opened.keeps_content:
+        flags |= _OPEN_KEEP_CACHE
+    return OPEN_OUT.pack(opened.handle, flags)
 
 
 def listed_bytes(leaf_bytes: int) -> int:
-    """Return how much room a name of this length takes in the reply to READDIRPLUS."""
-    return ENTRY_BYTES + _DIRECTORY_ENTRY.size + leaf_bytes + -leaf_bytes % 8
+    """Return how many bytes a name of this length takes in the reply to READDIRPLUS."""
+    padding = -leaf_bytes % 8
+    return ENTRY_BYTES + _DIRECTORY_ENTRY.size + leaf_bytes + padding
 
 
 def encode_listing(entries: list[DirectoryEntry]) -> bytes:
@@ -197,14 +220,17 @@ def nodes_in_listing(listing: bytes) -> Iterator[int]:
     """Yield the nodes that a reply to READDIRPLUS counts as looked up."""
     start = 0
     while start < len(listing):
-        if node := NUMBER.unpack_from(listing, start)[0]:
+        (node,) = NUMBER.unpack_from(listing, start)
+        if node:
             yield node
-        start += listed_bytes(_DIRECTORY_ENTRY.unpack_from(listing, start + ENTRY_BYTES)[2])
+        _, _, leaf_bytes, _ = _DIRECTORY_ENTRY.unpack_from(listing, start + ENTRY_BYTES)
+        start += listed_bytes(leaf_bytes)
 
 
 def encode_space(space: Space) -> bytes:
     """Return the reply to STATFS."""
-    blocks, free = space.size_bytes // _BLOCK_BYTES, space.free_bytes // _BLOCK_BYTES
+    blocks = space.size_bytes // _BLOCK_BYTES
+    free = space.free_bytes // _BLOCK_BYTES
     sizes = (_BLOCK_BYTES, LEAF_BYTES_MAX, _BLOCK_BYTES)
     return _STATFS_OUT.pack(blocks, free, free, space.files, space.free_files, *sizes)
 
@@ -222,5 +248,6 @@ def encode_extension(node: int, size: int) -> bytes:
 def encode_entry_invalidation(parent: int, leaf: bytes, *, only_expires: bool) -> bytes:
     """Return the notification that drops a name. One that only expires stays in use if its next lookup agrees."""
     size = _INVAL_ENTRY.size + len(leaf) + 1
-    head = _INVAL_ENTRY.pack(size, _NOTIFY_INVAL_ENTRY, 0, parent, len(leaf), only_expires * _EXPIRE_ONLY)
+    flags = _EXPIRE_ONLY if only_expires else 0
+    head = _INVAL_ENTRY.pack(size, _NOTIFY_INVAL_ENTRY, 0, parent, len(leaf), flags)
     return head + leaf + b"\0"
