@@ -24,7 +24,8 @@ class Mutex:
         if self._waiters is None:
             self._waiters = deque()
         else:
-            self._waiters.append(turn := self._driver.event())
+            turn = self._driver.event()
+            self._waiters.append(turn)
             await turn.wait()
 
     async def __aexit__(self, *_: object) -> None:

@@ -26,12 +26,15 @@ LocalLocks: TypeAlias = tuple[OwnedSpan, ...]
 def span_of(lock: FileLock) -> Span:
     """Return the range and the mode of a lock."""
     mode = Mode.EXCLUSIVE if lock.is_exclusive else Mode.SHARED
-    return Span(FLOCK_START, FLOCK_START + 1, mode) if lock.is_flock else Span(lock.start, lock.last + 1, mode)
+    if lock.is_flock:
+        return Span(FLOCK_START, FLOCK_START + 1, mode)
+    return Span(lock.start, lock.last + 1, mode)
 
 
 def lock_of(span: Span, pid: int = 0) -> FileLock:
     """Return a span as ``F_GETLK`` reports it."""
-    return FileLock(0, span.mode is not Mode.SHARED, span.start, min(span.end - 1, LAST_OFFSET), pid=pid)
+    last = min(span.end - 1, LAST_OFFSET)
+    return FileLock(owner=0, is_exclusive=span.mode is not Mode.SHARED, start=span.start, last=last, pid=pid)
 
 
 def obstacle(holdings: LocalLocks, owner: int, span: Span) -> OwnedSpan | None:
@@ -59,11 +62,14 @@ def without(holdings: LocalLocks, owner: int, span: Span) -> LocalLocks:
 
 def with_lock(holdings: LocalLocks, new: OwnedSpan) -> LocalLocks:
     """Return the locks after an owner has locked a range. The new lock absorbs the owner's equal neighbours."""
-    rest, (start, end, mode) = [], new.span
+    rest = []
+    start, end, mode = new.span
     for each in without(holdings, new.owner, new.span):
         is_equal = each.owner == new.owner and each.span.mode is mode and max(each.span.start, start) < FLOCK_START
-        if is_equal and (each.span.end == start or each.span.start == end):
-            start, end = min(start, each.span.start), max(end, each.span.end)
+        is_adjacent = each.span.end == start or each.span.start == end
+        if is_equal and is_adjacent:
+            start = min(start, each.span.start)
+            end = max(end, each.span.end)
         else:
             rest.append(each)
     return (*rest, new._replace(span=Span(start, end, mode)))

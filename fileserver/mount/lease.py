@@ -62,7 +62,7 @@ class LeaseHolder:
         self.lost: Final[set[int]] = set()
         """The files in `held` that have lost their claim."""
         self.resumed_version = 0
-        """The store's version when the present lease was resumed; 0 if it wasn't."""
+        """The store's version when the current lease was resumed; 0 if it wasn't."""
         self._remote: Final = remote
         self._driver: Final = remote.driver
         self._answers: Final = answers
@@ -100,7 +100,7 @@ class LeaseHolder:
             raise FencedError(errno.EIO, "the mount has lost a lock that a process still holds")
 
     async def commit(self, commands: Sequence[TransactionCommand], content: UploadSource | None = None) -> int:
-        """Make a transaction, and return its last version. ``content`` is streamed for the last command.
+        """Commit a transaction, and return its last version. ``content`` is streamed for the last command.
 
         Raises OSError and `CONDITION_FAILED`.
         """
@@ -108,10 +108,13 @@ class LeaseHolder:
             if self.held and self._suspended:
                 await self.ensure()
             self.check_writable()
+            word = self.word if self.held else b""
             try:
-                version = await self._commit_under(self.word if self.held else b"", commands, content)
+                version = await self._commit_under(word, commands, content)
             except RequestError as error:
-                if error.reason is not Reason.LEASE_LOST or error.is_outcome_unknown or not self.held:
+                # A transaction that the lease check has refused changed nothing, so it can be retried after resuming.
+                was_refused = error.reason is Reason.LEASE_LOST and not error.is_outcome_unknown
+                if not (was_refused and self.held):
                     raise
             else:
                 self._contact_version = max(self._contact_version, version)
@@ -121,10 +124,13 @@ class LeaseHolder:
         self, word: bytes, commands: Sequence[TransactionCommand], content: UploadSource | None
     ) -> int:
         session = self._remote.session
-        proposal = Proposal((CheckLease(word), *commands) if word else tuple(commands), is_transaction=True)
+        checks = (CheckLease(word),) if word else ()
+        proposal = Proposal((*checks, *commands), is_transaction=True)
 
         def send(seconds: float | None) -> Awaitable[Reply]:
-            return session.call(proposal, seconds) if content is None else upload_from(session, proposal, content)
+            if content is None:
+                return session.call(proposal, seconds)
+            return upload_from(session, proposal, content)
 
         try:
             return expect(int, await self.use(word, send))
@@ -164,7 +170,8 @@ class LeaseHolder:
         while True:
             await self._driver.sleep(_RENEWAL_SECONDS)
             await self._end_abandoned()
-            if (word := self.word) and is_needed():
+            word = self.word
+            if word and is_needed():
                 try:
                     await self._set(word, call, is_new=False)
                 except ClientError as error:
@@ -176,15 +183,20 @@ class LeaseHolder:
                         await self._resume()
 
     async def close(self) -> None:
-        """End the lease, which frees all locks at once."""
-        self._abandoned.extend([self.word] if self.word else self._suspended)
+        """Release the lease, which frees all locks at once."""
+        if self.word:
+            self._abandoned.append(self.word)
+        else:
+            self._abandoned.extend(self._suspended)
         self.word = b""
         await self._end_abandoned()
 
     def _new_word(self) -> bytes:
         """Return a random word that ends with the mount's name, so that a refused revert can name the machine."""
         start = urlsafe_b64encode(self._driver.random_bytes(_WORD_BYTES)) + b":"
-        return start + quote_from_bytes(self._remote.session.name, "@").encode()[len(start) - LEASE_BYTES_MAX :]
+        name = quote_from_bytes(self._remote.session.name, "@").encode()
+        name_bytes_max = LEASE_BYTES_MAX - len(start)
+        return start + name[-name_bytes_max:]
 
     async def _set(self, word: bytes, call: Callable[[Proposal], Awaitable[Reply]], *, is_new: bool) -> None:
         sent_at = self._driver.lease_time()
@@ -193,22 +205,31 @@ class LeaseHolder:
             self._rely_on(word, sent_at)
 
     def _rely_on(self, word: bytes, sent_at: float) -> None:
-        self.word, self._valid_until = word, sent_at + _TRUSTED_SHARE * LEASE_SECONDS
+        self.word = word
+        self._valid_until = sent_at + _TRUSTED_SHARE * LEASE_SECONDS
 
     # After an outage
 
     def _suspend(self, word: bytes) -> None:
         if word and word == self.word:
-            self.word, self._suspended = b"", [word]
+            self.word = b""
+            self._suspended = [word]
             if not self.held:
                 self._abandon()
 
     async def _resume(self) -> None:
-        """Resume or abandon a suspended lease. Raises RequestError while the cluster doesn't answer."""
+        """Resume or abandon a suspended lease. Raises RequestError while the cluster doesn't answer.
+
+        Resuming renames the lease, and its reply can be lost. So both words are kept until the cluster answers. If it
+        refuses a first attempt, the lease is gone. If it refuses a retry, the lease may already have the new word,
+        and is resumed from that one.
+        """
         while self._suspended and self.held:
-            if is_first_attempt := len(self._suspended) == 1:
+            is_first_attempt = len(self._suspended) == 1
+            if is_first_attempt:
                 self._suspended.append(self._new_word())
-            (former, word), sent_at = self._suspended, self._driver.lease_time()
+            former, word = self._suspended
+            sent_at = self._driver.lease_time()
             command = ResumeLease(self._folder, word, LEASE_SECONDS, former, self._contact_version)
             try:
                 self.resumed_version = expect(int, await self._remote.call(Proposal((command,))))
@@ -239,7 +260,8 @@ class LeaseHolder:
             except OSError as error:
                 errors.append(error)
 
-        for task in [self._driver.spawn(partial(ask, identity), "list claims") for identity in self.claims]:
+        tasks = [self._driver.spawn(partial(ask, identity), "list claims") for identity in self.claims]
+        for task in tasks:
             await task.join()
         if errors:
             raise errors[0]
@@ -249,7 +271,8 @@ class LeaseHolder:
         self.claims.clear()
         self.claims.update(claims)
         for identity, (name, spans) in self.held.items():
-            if identity not in self.lost and not all(map(Coverage(claims.get(identity, ())).includes, spans)):
+            claimed = Coverage(claims.get(identity, ()))
+            if identity not in self.lost and not all(map(claimed.includes, spans)):
                 self.lost.add(identity)
                 path = path_of(name).decode()
                 self._report(f"{path}: the locks are lost: nothing can be changed until their programs let go")
@@ -265,5 +288,5 @@ class LeaseHolder:
         self._abandoned.clear()
         with suppress(ClientError):  # The leases expire anyway.
             for word in words:
-                ending = Proposal((SetLease(self._folder, word, 0, False),))
+                ending = Proposal((SetLease(self._folder, word, seconds=0, is_new=False),))
                 await self._remote.session.call_urgently(ending, _ATTEMPT_SECONDS)

@@ -107,7 +107,7 @@ class Locks:
         return bool(self._files)
 
     async def close(self) -> None:
-        """End the background tasks. The claims end with the lease."""
+        """Stop the background tasks. Releasing the lease frees the claims."""
         tasks = [task for file in self._files.values() for task in (file.shrinker, file.cleaner) if task is not None]
         for task in tasks:
             task.cancel()
@@ -141,23 +141,26 @@ class Locks:
                 raise
 
     async def _acquire(self, file: _File, new: OwnedSpan, waits: bool, is_interrupted: Callable[[], bool]) -> None:
-        recall_until = self._driver.now() + _RECALL_SECONDS
+        until = None if waits else self._driver.now() + _RECALL_SECONDS
         while not is_interrupted():
             async with file.mutex:
                 local = holdings.obstacle(file.held, new.owner, new.span)
                 if local is None and await self._grant(file, holdings.with_lock(file.held, new), file.takers):
                     return
-            # A close returns before the kernel releases the handle, and the program expects its lock to be free.
-            if local is not None and (waits or not self._is_open(local.handle)):
+            if local is None:
+                remote = await self._wait_for_others(file, new.span, until, is_interrupted)
+                if remote is not None:
+                    raise failure(errno.EAGAIN)
+            elif waits or not self._is_open(local.handle):
+                # A close returns before the kernel releases the handle, and the program expects its lock to be free.
+                # So even a non-blocking call waits for a release that is in progress.
                 await file.changed.wait(_POLL_SECONDS)
-            elif local is not None or await self._wait_for_others(
-                file, new.span, math.inf if waits else recall_until, is_interrupted
-            ):
+            else:
                 raise failure(errno.EAGAIN)
         raise failure(errno.EINTR)
 
     async def _wait_for_others(
-        self, file: _File, span: Span, until: float, is_interrupted: Callable[[], bool]
+        self, file: _File, span: Span, until: float | None, is_interrupted: Callable[[], bool]
     ) -> Span | None:
         """Wait until it is worth claiming a span again. Return the obstacle if the caller can't wait for it.
 
@@ -171,10 +174,12 @@ class Locks:
                 for each in claim.spans
                 if conflict(each, span)
             ]
-            if obstacles and until < math.inf:
-                first = obstacles[0][0]
+            if obstacles and until is not None:
+                first, _ = obstacles[0]
                 if first.mode is not Mode.CACHED or self._driver.now() >= until:
                     return first
+            # The holder of a cached claim learns that it is wanted only when our claim is refused. So claim again
+            # if the span is free, or if no holder has been asked yet.
             if all(each.mode is Mode.CACHED and not is_wanted for each, is_wanted in obstacles):
                 break
             await self._driver.sleep(pause)
@@ -183,9 +188,13 @@ class Locks:
 
     async def test(self, node: Node, lock: FileLock) -> FileLock | None:
         """Return a lock that is in the way of another."""
-        span, until = holdings.span_of(lock), self._driver.now() + _RECALL_SECONDS
+        span = holdings.span_of(lock)
+        until = self._driver.now() + _RECALL_SECONDS
         with self._using(node) as file:
-            while (local := holdings.obstacle(self._still_open(file), lock.owner, span)) is None:
+            while True:
+                local = holdings.obstacle(self._still_open(file), lock.owner, span)
+                if local is not None:
+                    return holdings.lock_of(local.span, local.pid)
                 if self._remote.at is not None:
                     return None
                 word = await self._lease.ensure()
@@ -193,12 +202,13 @@ class Locks:
                     return None
                 others = [each for claim in await self._claims_of_others(file) for each in claim.spans]
                 first = next((each for each in others if conflict(each, span)), None)
-                if first is None or first.mode is not Mode.CACHED or self._driver.now() >= until:
-                    return first and holdings.lock_of(first)
+                if first is None:
+                    return None
+                if first.mode is not Mode.CACHED or self._driver.now() >= until:
+                    return holdings.lock_of(first)
                 async with file.mutex:  # Only a refused claim tells the other mount to show what it really holds.
                     await self._claim(file, (*self._claim_on(file), span._replace(mode=Mode.SHARED)), word)
                 await self._driver.sleep(_POLL_SECONDS)
-            return holdings.lock_of(local.span, local.pid)
 
     def _still_open(self, file: _File) -> LocalLocks:
         return tuple(each for each in file.held if self._is_open(each.handle))
@@ -221,12 +231,15 @@ class Locks:
         needed = _needed(held, takers, file.lingering)
         if len(needed) > SPANS_MAX:
             raise failure(errno.ENOLCK)
+        # The lease can be suspended while a claim is in flight, so even a successful claim is checked once more.
         while self._remote.at is None:  # The past needs no protection.
             word = await self._lease.ensure()
             if all(map(Coverage(self._claim_on(file)).includes, needed)):
                 break
             may_cache = not (takers or self._lease.is_read_only or self._is_contended(file))
-            if not (may_cache and await self._cache(file, word)) and not await self._claim(file, needed, word):
+            if may_cache and await self._cache(file, word):
+                continue
+            if not await self._claim(file, needed, word):
                 return False
         await self._hold(file, held, takers)
         return True
@@ -272,7 +285,9 @@ class Locks:
 
     async def _release(self, node: Node, rest_of: Callable[[LocalLocks], LocalLocks], taker: int | None = None) -> None:
         known = self._files.get(node.identity)
-        if known is None or (rest_of(known.held) == known.held and taker not in known.takers):
+        if known is None:
+            return
+        if rest_of(known.held) == known.held and taker not in known.takers:
             return
         with self._using(node) as file:
             await self._save_or_linger(file)
@@ -290,7 +305,9 @@ class Locks:
 
     async def _hold(self, file: _File, held: LocalLocks, takers: dict[int, Mode]) -> None:
         """Change what processes hold. The claim must cover that already."""
-        file.held, file.takers, file.node.is_taken = held, takers, Mode.EXCLUSIVE in takers.values()
+        file.held = held
+        file.takers = takers
+        file.node.is_taken = Mode.EXCLUSIVE in takers.values()
         self._lease.hold(file.node.identity, file.node.name, file.needed)
         file.used_at = self._driver.now()
         file.changed.set()
@@ -304,7 +321,8 @@ class Locks:
         return self._lease.claims.get(file.node.identity, ())
 
     def _has_surplus(self, file: _File) -> bool:
-        return bool(claimed := self._claim_on(file)) and claimed != file.needed
+        claimed = self._claim_on(file)
+        return bool(claimed) and claimed != file.needed
 
     def _may_need_shrinking(self, file: _File) -> bool:
         return self._lease.is_suspended or bool(file.lingering) or self._has_surplus(file)
@@ -342,7 +360,8 @@ class Locks:
 
     async def _claims(self, file: _File, word: bytes) -> list[Claim]:
         query = ListLocks(word, file.node.identity)
-        return [*expect(Claims, await self._lease.use(word, partial(self._remote.session.call, query))).claims]
+        reply = await self._lease.use(word, partial(self._remote.session.call, query))
+        return [*expect(Claims, reply).claims]
 
     async def _shrink(self, file: _File) -> None:
         if self._lease.word and self._has_surplus(file):
@@ -370,9 +389,12 @@ class Locks:
     @contextmanager
     def _using(self, node: Node) -> Iterator[_File]:
         identity = node.identity
-        if (file := self._files.get(identity)) is None:
-            file = self._files[identity] = _File(node, Mutex(self._driver), self._driver.event())
-            file.contended_at, file.used_at = self._contended.pop(identity, (-math.inf, -math.inf))
+        file = self._files.get(identity)
+        if file is None:
+            file = _File(node, Mutex(self._driver), self._driver.event())
+            self._files[identity] = file
+            if identity in self._contended:
+                file.contended_at, file.used_at = self._contended.pop(identity)
         file.node = node
         file.users += 1
         try:

@@ -4,7 +4,7 @@ A program that holds a lock relies on its writes, so an outage mustn't discard t
 saves them once it has resumed its lease. The failed save may have been made after all, and repeating it is harmless
 only while no other machine has written to the file.
 
-The mount can't know which files a lock protects, so losing any lock ends all postponed edits. The exception is a
+The mount can't know which files a lock protects, so losing any lock discards all postponed edits. The exception is a
 database in WAL mode whose own locks are intact.
 """
 
@@ -53,7 +53,8 @@ def is_in_intact_database(node: Node, nodes: NodeTable, lease: LeaseHolder) -> b
     memory = nodes.named(database + SHARED_MEMORY_SUFFIX)
     if memory is None or not memory.is_taken:
         return False
-    return all(lease.held[identity][0] not in (database, memory.name) for identity in lease.lost)
+    lost_names = {name for identity, (name, _) in lease.held.items() if identity in lease.lost}
+    return database not in lost_names and memory.name not in lost_names
 
 
 def _mtime_of(file: File) -> str | None:
