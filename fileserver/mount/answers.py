@@ -26,7 +26,7 @@ from fileserver.model.commands import Rename, RenameAll, TransactionCommand
 from fileserver.model.files import File, Name
 
 CACHE_SECONDS: Final = 60
-"""The watch ends a cached entry much sooner if the file changes. But it can miss a change of permissions."""
+"""The watch invalidates an entry much sooner if the file changes, but it can miss a change of permissions."""
 BYTES_MAX: Final = 32 << 20
 _OVERHEAD_BYTES: Final = 500
 """An upper estimate for the objects of an entry, or of a file in it."""
@@ -89,9 +89,9 @@ class Answers:
                 self._drop(name)
 
     def forget(self, name: Name, *, exists: bool = False) -> None:
-        """Forget what a change of a file may have outdated. Any of its folders may have begun or ended with it.
+        """Forget what a change of a file may have outdated. Its folders may have appeared or vanished with it.
 
-        If the file still ``exists``, a listing that only has its folder stays.
+        If the file still ``exists``, a listing that already shows its folder stays valid.
         """
         self._drop(name)
         while name and self._entries:
@@ -99,7 +99,9 @@ class Answers:
             parent = stem[: stem.rfind(b"/") + 1]
             self._drop(stem)
             entry = self._entries.get(parent)
-            if not (exists and name != stem and entry is not None and name in (entry.files or ())):
+            listed = None if entry is None else entry.files
+            is_listed_folder = name != stem and listed is not None and name in listed
+            if not (exists and is_listed_folder):
                 self._drop(parent)
             name = parent
 

@@ -39,10 +39,13 @@ def metadata_in(attributes: Mapping[str, str], date_ns: int, options: MountOptio
     times = (attributes.get(key, "") for key in (MTIME_ATTRIBUTE, _CTIME, _ATIME))
     mtime_ns, ctime_ns, atime_ns = map(metadata.parse_mtime, times)
     if mtime_ns is None:  # An append or another protocol has changed the content, perhaps after the ctime was stored.
-        mtime_ns, ctime_ns = date_ns, max(date_ns, ctime_ns or 0)
+        mtime_ns = date_ns
+        ctime_ns = max(date_ns, ctime_ns or 0)
     mode = _mode(attributes, is_directory=is_directory)
+    if stat.S_ISLNK(mode):
+        mode |= PERMISSIONS
     return Metadata(
-        mode | PERMISSIONS if stat.S_ISLNK(mode) else mode,
+        mode,
         _number(attributes, metadata.UID_ATTRIBUTE, options.uid),
         _number(attributes, metadata.GID_ATTRIBUTE, options.gid),
         _number(attributes, _DEVICE, 0),
@@ -54,7 +57,10 @@ def metadata_in(attributes: Mapping[str, str], date_ns: int, options: MountOptio
 
 def _mode(attributes: Mapping[str, str], *, is_directory: bool) -> int:
     # Unlike `get`, a mount can show special bits and devices, because the kernel ignores them there.
-    if (mode := metadata.exact_mode_in(attributes)) & ~0o7777 in ((stat.S_IFDIR,) if is_directory else _FILE_TYPES):
+    mode = metadata.exact_mode_in(attributes)
+    file_type = mode & ~0o7777
+    valid_types = (stat.S_IFDIR,) if is_directory else _FILE_TYPES
+    if file_type in valid_types:
         return mode
     usual = stat.S_IFDIR | USUAL_DIRECTORY_PERMISSIONS if is_directory else _USUAL_FILE_MODE
     return metadata.mode_in(attributes, is_folder=is_directory) or usual
@@ -70,12 +76,15 @@ def for_new_file(
 ) -> Attributes:
     """Return the attributes of a new file or directory.
 
-    A mount for one user doesn't store that user as the owner, so that users with different numbers can share their
-    files. If others are allowed in, a program has the number of the mount's user only by chance.
+    A single-user mount doesn't store its user as the owner, so that users with different uids can share their files.
+    With ``--allow-other``, a program runs under the mount's uid only by chance.
     """
-    gid, inherits_group = creator.gid, bool(parent.mode & stat.S_ISGID)
+    gid = creator.gid
+    inherits_group = bool(parent.mode & stat.S_ISGID)
     if inherits_group:
-        gid, mode = parent.gid, mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
+        gid = parent.gid
+        if stat.S_ISDIR(mode):
+            mode |= stat.S_ISGID
     attributes = metadata.attributes_for(path, options.date_ns(), mode)
     if options.allows_others or creator.uid != options.uid:
         attributes[metadata.UID_ATTRIBUTE] = str(creator.uid)
@@ -96,8 +105,12 @@ def for_rename(attributes: Attributes, source: bytes, target: bytes) -> Attribut
 
     A media type follows the extension, unless another protocol has chosen it.
     """
-    present, old, new = dict(attributes), metadata.media_type_for(source), metadata.media_type_for(target)
-    if old == new or present.get(TYPE_ATTRIBUTE, "") != old or not stat.S_ISREG(_mode(present, is_directory=False)):
+    current = dict(attributes)
+    old = metadata.media_type_for(source)
+    new = metadata.media_type_for(target)
+    if old == new or current.get(TYPE_ATTRIBUTE, "") != old:
+        return ()
+    if not stat.S_ISREG(_mode(current, is_directory=False)):
         return ()
     changes = ((TYPE_ATTRIBUTE, new),)
     return changes if attributes_bytes(attributes + changes) <= ATTRIBUTES_BYTES_MAX else ()

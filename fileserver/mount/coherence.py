@@ -61,12 +61,13 @@ class Coherence:
         self._answers.trusted_until = self._remote.driver.lease_time() + _TRUST_SECONDS
 
     def close(self) -> None:
-        """End the watch."""
+        """Close the watch."""
         self._watcher.close()
 
     async def follow(self) -> None:
         """Pass on events until cancelled. Caches aren't used while the watch can't prove that it works."""
-        driver, answers = self._remote.driver, self._answers
+        driver = self._remote.driver
+        answers = self._answers
         try:
             while True:
                 try:
@@ -84,7 +85,8 @@ class Coherence:
 
     def _report_denial(self, error: DeniedError) -> None:
         """Say once why the whole folder is denied, since programs see only the error number."""
-        if self._denial != (denial := (str(error), self.confirmed_at)):
+        denial = (str(error), self.confirmed_at)
+        if denial != self._denial:
             self._denial = denial
             self._remote.report(f"calls fail with EACCES: {error}; check the user, and mount again if its token is new")
 
@@ -92,19 +94,24 @@ class Coherence:
         """Drop the caches whenever the proof is overdue, until cancelled. `follow` may be waiting for a server then."""
         driver = self._remote.driver
         while True:
-            seconds_left = self._answers.trusted_until - driver.lease_time()
-            await driver.sleep(max(seconds_left, _OVERDUE_SECONDS) if self._nodes.is_trusted else _CONFIRM_SECONDS)
+            if self._nodes.is_trusted:
+                seconds_left = self._answers.trusted_until - driver.lease_time()
+                await driver.sleep(max(seconds_left, _OVERDUE_SECONDS))
+            else:
+                await driver.sleep(_CONFIRM_SECONDS)
             self._update_trust()
 
     def _update_trust(self) -> None:
-        nodes, was_trusted = self._nodes, self._nodes.is_trusted
+        nodes = self._nodes
+        was_trusted = self._nodes.is_trusted
         nodes.is_trusted = self._remote.driver.lease_time() < self._answers.trusted_until
         if was_trusted and not nodes.is_trusted:
             nodes.doubt_all()
 
     def _notice_replacement(self) -> None:
         """Start over as soon as a request meets another cluster. Later, that would fail the files opened meanwhile."""
-        if self._replacements != (replacements := self._remote.session.servers.replacements):
+        replacements = self._remote.session.servers.replacements
+        if replacements != self._replacements:
             self._replacements = replacements
             self._nodes.start_over()
             self._doubt_all()
@@ -115,7 +122,8 @@ class Coherence:
 
     def _take_events(self) -> None:
         self._notice_replacement()
-        feed, is_current = self._watcher.feed, self._watcher.replacements == self._replacements
+        feed = self._watcher.feed
+        is_current = self._watcher.replacements == self._replacements
         while feed.changes:
             change = feed.take()
             if change.what == "reset":
@@ -150,7 +158,8 @@ class Coherence:
         The kernel asks for the size at the end of a file. But it ignores the reply if anything is dropped meanwhile,
         and reports the old end.
         """
-        changes, drops = node.cached.changes, node.cached.drops
+        changes = node.cached.changes
+        drops = node.cached.drops
         if changes == node.cached.shown_changes:
             return
         size = self._nodes.size(node)
@@ -182,30 +191,41 @@ class Coherence:
             if node.is_stale:
                 await self.refresh(node)
         # The kernel retries only once, so one error has to tell the process about all nodes.
-        if [node for node in named if self._nodes.is_news(node, process.pid)]:
+        displaced = [node for node in named if self._nodes.is_news(node, process.pid)]
+        if displaced:
             raise failure(errno.ESTALE)
         if any(node.is_gone for node in named):
             raise failure(errno.ENOENT)
 
     async def refresh(self, node: Node) -> None:
-        """Ask where a node is now, and what it is like. It may turn out to be gone."""
+        """Fetch a node's current name and metadata. It may turn out to be gone."""
         nodes = self._nodes
-        generation, name, identity = nodes.generation, node.name, node.identity
-        file = await self._describe(node) if name and name.startswith(nodes.root.name) else None
+        generation = nodes.generation
+        name = node.name
+        identity = node.identity
+        file = None
+        if name and name.startswith(nodes.root.name):
+            file = await self._describe(node)
         if node is nodes.root:
             nodes.update(node, name, file or FOLDER, generation)
-        elif identity and file is not None and file.identity == identity:
-            nodes.update(node, name, file, generation)
-        elif identity and (found := await self._remote.find(identity)) and self._may_become(node, found.name):
-            nodes.update(node, found.name, found.file, generation)
-        elif node.is_directory and (marker := file or await self._marker_if_any_file(name)):
-            # Other programs replace and remove markers without meaning to end the directory.
-            if nodes.named(name) in (node, None):
-                nodes.update(node, name, marker, generation)
-            else:
-                nodes.lose(node)
-        else:
-            nodes.lose(node)
+            return
+        if identity:
+            if file is not None and file.identity == identity:
+                nodes.update(node, name, file, generation)
+                return
+            renamed = await self._remote.find(identity)
+            if renamed is not None and self._may_become(node, renamed.name):
+                nodes.update(node, renamed.name, renamed.file, generation)
+                return
+        if node.is_directory:
+            # Other programs replace and remove markers without meaning to remove the directory. So it survives
+            # while any file has its prefix, unless another node has taken the name.
+            if file is None:
+                file = await self._marker_if_any_file(name)
+            if file is not None and nodes.named(name) in (node, None):
+                nodes.update(node, name, file, generation)
+                return
+        nodes.lose(node)
 
     async def _describe(self, node: Node) -> File | None:
         """Return the file with a node's name. A user may pass through a directory without reading its marker."""
@@ -222,6 +242,8 @@ class Coherence:
         return name.startswith(root) and name != root and name.endswith(b"/") == node.is_directory
 
     async def _marker_if_any_file(self, name: Name) -> File | None:
-        for first, file in await self._remote.list(name, 1):
-            return file if first == name else FOLDER
-        return None
+        listed = await self._remote.list(name, 1)
+        if not listed:
+            return None
+        first_name, file = listed[0]
+        return file if first_name == name else FOLDER

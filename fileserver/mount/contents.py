@@ -88,25 +88,33 @@ class NodeContents:
             return await self._read_edited(node, offset, size)
 
     async def _read_edited(self, node: Node, offset: int, size: int) -> bytes:
-        edits, end = node.edits, offset + size
+        edits = node.edits
+        end = offset + size
         if edits is None:
             return await self._fetch(node, offset, size)
-        is_hidden = edits.hides(offset, end if node.is_stale else min(end, node.file.size))
-        return edits.applied_to(b"" if is_hidden else await self._fetch(node, offset, size), offset, end)
+        saved_end = end if node.is_stale else min(end, node.file.size)
+        saved = b""
+        if not edits.hides(offset, saved_end):
+            saved = await self._fetch(node, offset, size)
+        return edits.applied_to(saved, offset, end)
 
     async def _fetch(self, node: Node, offset: int, size: int) -> bytes:
         while not node.is_gone:
-            generation, name = self._nodes.generation, node.name
+            generation = self._nodes.generation
+            name = node.name
             found = await self._remote.read(name, offset, size)
-            if found is not None and found[0].identity == node.identity:
-                self._nodes.update(node, name, found[0], generation)
-                return found[1]
+            if found is not None:
+                file, content = found
+                if file.identity == node.identity:
+                    self._nodes.update(node, name, file, generation)
+                    return content
             await self._coherence.refresh(node)
         # The history usually still has a file that was replaced or deleted a moment ago.
         found = await self._remote.read(node.name, offset, size, node.file.version)
         if found is None:
             raise failure(errno.ESTALE)
-        return found[1]
+        _, content = found
+        return content
 
     # Editing
 
@@ -117,20 +125,20 @@ class NodeContents:
                 self._check_edit(node, offset + len(data))
                 node.cached.has_pages = True
                 is_written = self._write_if_room(node, offset, data)
-                if not is_written or (node.edits is not None and node.edits.range_count > _RANGES_MAX):
+                is_fragmented = node.edits is not None and node.edits.range_count > _RANGES_MAX
+                if not is_written or is_fragmented:
                     await self._save(node)
             if is_written:
                 return
             await self.save_all()
 
     def _write_if_room(self, node: Node, offset: int, data: bytes) -> bool:
-        """Write, or return False if saving would make room on the local disk."""
+        """Write, or return False if the local disk is full and saving would free some space."""
         try:
             self._write(node, offset, data)
         except OSError as error:
-            if any(
-                each.edits is not None and each.edits.range_count for each in self._unsaved.keys() - self._postponed
-            ):
+            savable = self._unsaved.keys() - self._postponed
+            if any(each.edits is not None and each.edits.range_count for each in savable):
                 return False
             place = self._options.spool_directory or "the temporary directory"
             self._report(node, f"can't write to {place}: {error.strerror}: make room, or mount with another --spool")
@@ -167,7 +175,8 @@ class NodeContents:
         """
         async with node.mutex:
             self._check_edit(node, change.size or 0)
-            old, date_ns = self._nodes.metadata(node), self._options.date_ns()
+            old = self._nodes.metadata(node)
+            date_ns = self._options.date_ns()
             edits = self._edits_of(node)
             if change.size is not None:
                 edits.truncate(change.size)
@@ -210,7 +219,8 @@ class NodeContents:
                 copy.close()
                 raise
             if is_complete:
-                copy.attributes.update(node.edits.attributes if node.edits else {})
+                if node.edits is not None:
+                    copy.attributes.update(node.edits.attributes)
                 self.discard(node)
                 node.edits = copy
             else:
@@ -267,15 +277,16 @@ class NodeContents:
 
     def has_postponed(self, *, is_lock_lost: bool) -> bool:
         """Return whether a lock may protect edits that wait for the end of an outage."""
-        return any(
-            not (is_lock_lost and is_in_intact_database(node, self._nodes, self._lease)) for node in self._postponed
-        )
+        if not is_lock_lost:
+            return bool(self._postponed)
+        return not all(is_in_intact_database(node, self._nodes, self._lease) for node in self._postponed)
 
     async def _save_unasked(self, node: Node) -> None:
         try:
             await self.save(node)
         except OSError as error:
-            if self._lease.held and node.handles and not node.is_taken and node not in self._postponed:
+            are_edits_lost = not node.is_taken and node not in self._postponed
+            if are_edits_lost and self._lease.held and node.handles:
                 node.failure = error
 
     async def save_after_pauses(self) -> None:
@@ -284,16 +295,22 @@ class NodeContents:
         while True:
             await driver.sleep(PAUSE_SECONDS / 2)
             for node in [*self._unsaved]:
-                edits, now = node.edits, driver.now()
-                if edits and (now >= edits.last_at + PAUSE_SECONDS or now >= edits.first_at + UNSAVED_SECONDS_MAX):
+                edits = node.edits
+                if edits is None:
+                    continue
+                due_at = min(edits.last_at + PAUSE_SECONDS, edits.first_at + UNSAVED_SECONDS_MAX)
+                if driver.now() >= due_at:
                     await self._save_unasked(node)
 
     async def _save(self, node: Node, *, may_follow: bool = True) -> None:
         if node.edits is None or node.is_private:
             return
-        # Only a save under the lease is certain not to arrive after its repetition.
+        # A save that timed out may still be in flight, and could arrive after its retry. Resuming the lease makes the
+        # cluster refuse such a latecomer, so only saves under the lease may be postponed and retried.
         may_wait = bool(self._lease.held) and node in self._unsaved
-        attempts = self._postponed.get(node) or Attempts(node.file)
+        attempts = self._postponed.get(node)
+        if attempts is None:
+            attempts = Attempts(node.file)
         attempts.add(node.edits)
         try:
             for commands, streamed in self._steps(node.edits, node.file.size):
@@ -320,21 +337,28 @@ class NodeContents:
     def _steps(self, edits: Edits, saved_size: int) -> Iterator[_Step]:
         """Yield the transactions that save edits. Most saves take one, so that nobody sees a part of them."""
         attributes = tuple(sorted(edits.attributes.items()))
-        batch: list[_Edit] = [] if edits.cut is None else [Truncate(b"", edits.cut, self.size_max)]
+        batch: list[_Edit] = []
+        if edits.cut is not None:
+            batch.append(Truncate(b"", edits.cut, self.size_max))
         commands_max = _LARGE_FILE_COMMANDS if saved_size > _LARGE_FILE_BYTES else _BATCH_COMMANDS
-        batch_bytes, size = 0, edits.cut or 0
-        for start, size in edits.ranges():
-            is_streamed = size - start > _BATCH_BYTES
-            content = b"" if is_streamed else edits.written(start, size)
+        batch_bytes = 0
+        written_end = 0
+        for start, end in edits.ranges():
+            written_end = end
+            is_streamed = end - start > _BATCH_BYTES
+            content = b"" if is_streamed else edits.written(start, end)
             if len(batch) >= commands_max or batch_bytes + len(content) > _BATCH_BYTES:
                 yield _with_attributes(batch, attributes), None
-                batch, batch_bytes = [], 0
+                batch = []
+                batch_bytes = 0
             batch.append(Patch(b"", start, as_content(content), self.size_max))
             batch_bytes += len(content)
             if is_streamed:
-                yield _with_attributes(batch, attributes), WrittenRange(edits, start, size)
-                batch, batch_bytes = [], 0
-        if edits.end > max(size, edits.cut or 0):  # Unlike truncating, this keeps what another machine has added.
+                yield _with_attributes(batch, attributes), WrittenRange(edits, start, end)
+                batch = []
+                batch_bytes = 0
+        if edits.end > max(written_end, edits.cut or 0):
+            # Unlike truncating, an empty patch keeps what another machine has added.
             batch.append(Patch(b"", edits.end, b"", self.size_max))
         if batch:
             yield _with_attributes(batch, attributes), None
@@ -344,20 +368,25 @@ class NodeContents:
     async def _commit(
         self, node: Node, commands: list[_Edit], streamed: WrittenRange | None = None, *, may_follow: bool = True
     ) -> None:
-        """Make commands on the file of a node, wherever that is by now."""
-        nodes, first_name = self._nodes, node.name
+        """Apply commands to the file of a node, wherever that is by now."""
+        nodes = self._nodes
+        first_name = node.name
         with nodes.change_in_flight(node):
             while not node.is_gone and (may_follow or node.name == first_name):
                 if (attempts := self._postponed.get(node)) is not None:
                     await self._coherence.refresh(node)
                     if not attempts.explain(node.file):
                         raise OSError(errno.EIO, "another machine has changed the file during an outage")
-                # A check of the version proves that the caches stay valid. Large content isn't worth a second attempt.
-                name, file = node.name, node.file
+                # If the version is the one we know, nobody else has written, and the caches stay valid. Otherwise the
+                # node becomes stale, and the retry checks only the identity. Streamed content is too costly to send
+                # twice, so it starts with that weaker check. Postponed edits always need the exact version.
+                name = node.name
+                file = node.file
                 is_exact = attempts is not None or (not node.is_stale and streamed is None)
                 check = Check(name, file.version) if is_exact else CheckIdentity(name, node.identity)
+                addressed = (replace(command, name=name) for command in commands)
                 try:
-                    version = await self._lease.commit([check, *(replace(it, name=name) for it in commands)], streamed)
+                    version = await self._lease.commit([check, *addressed], streamed)
                 except CONDITION_FAILED:
                     nodes.doubt(node)
                     if not is_exact:
@@ -381,7 +410,9 @@ def _with_attributes(batch: list[_Edit], attributes: tuple[tuple[str, str], ...]
 
 def _after(file: File, commands: list[_Edit], streamed: WrittenRange | None, version: int, date_ns: int) -> File:
     """Predict the file's metadata after these commands."""
-    size, attributes, modified_us = file.size, file.attributes, file.modified_us
+    size = file.size
+    attributes = file.attributes
+    modified_us = file.modified_us
     for command in commands:
         match command:
             case Patch():
@@ -391,8 +422,10 @@ def _after(file: File, commands: list[_Edit], streamed: WrittenRange | None, ver
             case Append():
                 size += size_of(command.content)
         if not isinstance(command, SetAttributes):
-            attributes, modified_us = after_edit(attributes), date_ns // 1000
+            attributes = after_edit(attributes)
+            modified_us = date_ns // 1000
         if not isinstance(command, Append):
             attributes = merged_attributes(attributes, command.attributes)
-    size = max(size, streamed.end if streamed else 0)
+    if streamed is not None:
+        size = max(size, streamed.end)
     return File(version, file.deadline_us, size, b"", attributes, modified_us, Origin(file.identity).packed)

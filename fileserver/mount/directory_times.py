@@ -62,20 +62,22 @@ class DirectoryTimes:
             now = self._driver.now()
             for directory, (first_at, last_at) in [*self._unsaved.items()]:
                 is_due = now >= min(last_at + _PAUSE_SECONDS, first_at + UNSAVED_SECONDS_MAX)
+                if not is_due:
+                    continue
                 # Calls may wait for this save, so they have to share its timeout instead of adding their own.
-                if is_due and not await self._settle(directory, self._remote.call):
+                if not await self._settle(directory, self._remote.call):
                     await self._driver.sleep(_ATTEMPT_SECONDS)
                     break
 
     async def save_all(self) -> None:
-        """Save all times, unless the cluster is away."""
+        """Save all times, unless the cluster is unreachable."""
         briefly = partial(self._remote.session.call, timeout_seconds=_ATTEMPT_SECONDS)
         for directory in [*self._unsaved] * 2:  # The first attempt may find that the marker has changed.
             if directory in self._unsaved and not await self._settle(directory, briefly):
                 return
 
     async def _settle(self, directory: Node, call: _Call) -> bool:
-        """Try once to save a time. Return False if the cluster is away, or the mount is fenced."""
+        """Try once to save a time. Return False if the cluster is unreachable, or the mount is fenced."""
         if not self._nodes.is_trusted:
             return False
         noted = self._unsaved.get(directory)
@@ -86,9 +88,10 @@ class DirectoryTimes:
             self._nodes.doubt(directory)
             return True
         except (ClientError, OSError) as error:  # After a refusal, such as for a quota, the time is given up.
-            if (error if isinstance(error, OSError) else RequestError(error)).errno == errno.EIO:
+            translated = error if isinstance(error, OSError) else RequestError(error)
+            if translated.errno == errno.EIO:
                 return False
-        if self._unsaved.get(directory) is noted:
+        if self._unsaved.get(directory) is noted:  # Otherwise it has changed again during the save.
             self._unsaved.pop(directory, None)
         return True
 
@@ -96,14 +99,17 @@ class DirectoryTimes:
         nodes = self._nodes
         if directory.is_stale:
             await self._coherence.refresh(directory)
-        name, marker, mtime_ns = directory.name, directory.file, nodes.stat(directory).mtime_ns
+        name = directory.name
+        marker = directory.file
+        mtime_ns = nodes.stat(directory).mtime_ns
         if directory.is_gone or not marker.version or mtime_ns == nodes.metadata(directory).mtime_ns:
             return
         self._lease.check_writable()
         # This bypasses the lease, so that an unknown outcome costs no locks. The check keeps a late arrival harmless.
         changes = tuple(sorted(for_write(mtime_ns).items()))
         proposal = Proposal((Check(name, marker.version), SetAttributes(name, changes)), is_transaction=True)
-        attributes, origin = merged_attributes(marker.attributes, changes), Origin(directory.identity).packed
+        attributes = merged_attributes(marker.attributes, changes)
+        origin = Origin(directory.identity).packed
         with nodes.change_in_flight(directory):
             version = expect(int, await call(proposal))
             nodes.edited(directory, marker._replace(version=version, attributes=attributes, origin=origin))

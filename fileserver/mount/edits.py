@@ -97,18 +97,23 @@ class Edits:
 
     def write(self, offset: int, data: bytes) -> None:
         """Add a write. Raises OSError if the local disk is full."""
-        start, end = offset, offset + len(data)
+        start = offset
+        end = offset + len(data)
         if os.pwrite(self.spool.fileno(), data, offset) < len(data):
             raise failure(errno.ENOSPC)
-        first, after = bisect_left(self._ends, start), bisect_right(self._starts, end)
-        if first < after:
-            start, end = min(start, self._starts[first]), max(end, self._ends[after - 1])
-        self._starts[first:after], self._ends[first:after] = [start], [end]
+        first = bisect_left(self._ends, start)
+        after = bisect_right(self._starts, end)
+        if first < after:  # These ranges overlap or touch the new one, which absorbs them.
+            start = min(start, self._starts[first])
+            end = max(end, self._ends[after - 1])
+        self._starts[first:after] = [start]
+        self._ends[first:after] = [end]
         self.end = max(self.end, end)
 
     def truncate(self, size: int) -> None:
         """Add a change of the size."""
-        self.cut, self.end = size if self.cut is None else min(self.cut, size), size
+        self.cut = size if self.cut is None else min(self.cut, size)
+        self.end = size
         kept = bisect_left(self._starts, size)
         del self._starts[kept:], self._ends[kept:]
         if kept:
@@ -122,8 +127,10 @@ class Edits:
         """Return whether the edited file has none of the saved bytes in a range."""
         if self.cut is not None:
             end = min(end, self.cut)
+        if end <= start:
+            return True
         place = bisect_right(self._starts, start) - 1
-        return end <= start or (place >= 0 and self._ends[place] >= end)
+        return place >= 0 and self._ends[place] >= end
 
     def applied_to(self, saved: bytes, start: int, end: int) -> bytes:
         """Return a range of the edited file, given that range of the saved one. Either may end early."""
@@ -131,7 +138,8 @@ class Edits:
             saved = saved[: max(self.cut - start, 0)]
         content = bytearray(saved.ljust(min(end, self.end) - start, b"\0"))
         for place in range(bisect_right(self._ends, start), bisect_left(self._starts, end)):
-            first, after = max(self._starts[place], start), min(self._ends[place], end)
+            first = max(self._starts[place], start)
+            after = min(self._ends[place], end)
             content[first - start : after - start] = self.written(first, after)
         return bytes(content)
 

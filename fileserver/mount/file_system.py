@@ -25,7 +25,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 from operator import call
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -67,6 +67,14 @@ class _OpenFile:
     """Why writes that had been accepted were lost."""
 
 
+class _Retry(NamedTuple):
+    """An open that has failed with ESTALE, which the kernel repeats after looking up its path again."""
+
+    expires_at: float
+    looked_up: Node | None = None
+    """What the process has looked up since."""
+
+
 class FileSystem:
     """One mount. Its operations raise OSError. Each `Stat` with a node that they find or make counts as a lookup."""
 
@@ -97,8 +105,8 @@ class FileSystem:
         self._files: Final[dict[int, _OpenFile]] = {}
         self._listings: Final[dict[int, tuple[int, Listing]]] = {}
         """By handle, with the number by which the directory was opened."""
-        self._retries: Final[dict[int, tuple[float, Node | None]]] = {}
-        """By pid: when an open failed with ESTALE, and what the process has looked up since."""
+        self._retries: Final[dict[int, _Retry]] = {}
+        """By pid."""
         self._tasks: Final[list[Task]] = []
         self._may_write_all = False
         self._is_ending = False
@@ -116,16 +124,20 @@ class FileSystem:
 
         ``run`` runs each background task. By default an exception ends the task, which a simulation notices.
         """
-        session, folder = self._remote.session, self._nodes.root.name
-        self.was_empty = not files_in(await session.call(ListFiles(folder, limit=1))) and self._options.at is None
+        session = self._remote.session
+        folder = self._nodes.root.name
+        listed = files_in(await session.call(ListFiles(folder, limit=1)))
+        self.was_empty = not listed and self._options.at is None
         if self.was_empty and folder:
             with suppress(NoSuchFileError, DeniedError):
                 await session.call(Info(folder[:-1]))
                 raise BadRequestError(f"{self._options.folder[:-1].decode()} is a file: mount the folder that has it")
-        if size_max := status_in(await session.call(GetStatus())).max_file_bytes:
-            self._contents.size_max = size_max
+        status = status_in(await session.call(GetStatus()))
+        if status.max_file_bytes:
+            self._contents.size_max = status.max_file_bytes
         if self._options.at is not None:
-            skips = self._remote.skips_unknown = self._options.skips_unknown
+            skips = self._options.skips_unknown
+            self._remote.skips_unknown = skips
             instant = await find_instant(session, folder, self._options.at, is_prefix=True, partly=skips)
             self._remote.at = At(instant.version)
             for note in skipping_notes(instant.unknown):
@@ -166,7 +178,7 @@ class FileSystem:
         await self._kernel.settle()
 
     async def close(self) -> None:
-        """Save all edits, release the locks, and end the background tasks."""
+        """Save all edits, release the locks, and stop the background tasks."""
         await self._contents.close()
         await self._tree.times.save_all()
         for task in self._tasks:
@@ -193,9 +205,9 @@ class FileSystem:
         retry = self._retries.pop(process.pid, None)
         node = await self._tree.find(process, self._nodes[parent], leaf)
         if retry is not None:
-            self._retries[process.pid] = retry[0], node
+            self._retries[process.pid] = _Retry(retry.expires_at, looked_up=node)
         found = self._nodes.looked_up(node, process.pid)
-        is_opening = retry is not None and self._remote.driver.now() < retry[0] + _RETRY_SECONDS
+        is_opening = retry is not None and self._remote.driver.now() < retry.expires_at
         if self._nodes.has_former_name(node) and not is_opening:
             return self._nodes.as_alias(found)
         return self._nodes.seen_through(parent, found)
@@ -207,7 +219,7 @@ class FileSystem:
     async def make(
         self, process: Process, parent: int, leaf: bytes, mode: int, *, device: int = 0, target: bytes = b""
     ) -> Stat:
-        """Make a directory, a link to ``target``, or any other type of file. The mode has the type."""
+        """Create a directory, a link to ``target``, or any other type of file. The mode includes the type."""
         node = await self._tree.make(process, self._nodes[parent], leaf, mode, device=device, content=target)
         return self._nodes.seen_through(parent, self._nodes.looked_up(node, process.pid))
 
@@ -237,7 +249,8 @@ class FileSystem:
         subject = self._nodes[node]
         if subject.is_stale and subject.is_directory:
             async with self._tree.mutex:
-                name, ticket = subject.name, subject.name_ticket
+                name = subject.name
+                ticket = subject.name_ticket
                 may_be_by_name = not ticket or self._nodes.former_names.may_be_cached(ticket)
                 await self._coherence.refresh(subject)
                 # The kernel retries a call only once and `fstat` never, so a working directory mustn't get more.
@@ -271,7 +284,8 @@ class FileSystem:
     async def _change_directory(self, process: Process, directory: Node, change: StatChange) -> None:
         async with self._tree.mutex:
             await self._coherence.enter(process, directory)
-            version, shown_ns = directory.entries_changed.version, self._nodes.stat(directory).mtime_ns
+            version = directory.entries_changed.version
+            shown_ns = self._nodes.stat(directory).mtime_ns
             if change.mtime_ns is None and shown_ns != self._nodes.metadata(directory).mtime_ns:
                 change = change._replace(mtime_ns=shown_ns)
             await self._tree.ensure_marker(directory)
@@ -295,12 +309,15 @@ class FileSystem:
     # Opening and closing files
 
     async def create(self, process: Process, parent: int, leaf: bytes, mode: int, flags: int) -> tuple[Stat, Opened]:
-        """Make and open a file that a lookup hasn't found. Without ``O_EXCL``, one that exists by now is opened."""
-        directory, node, is_new = self._nodes[parent], None, False
+        """Create and open a file that a lookup hasn't found. Without ``O_EXCL``, one that exists by now is opened."""
+        directory = self._nodes[parent]
+        node = None
+        is_new = False
         while node is None:
             try:
                 node = await self._tree.make(process, directory, leaf, stat.S_IFREG | stat.S_IMODE(mode))
-                flags, is_new = flags & ~os.O_TRUNC, True
+                flags &= ~os.O_TRUNC
+                is_new = True
             except FileExistsError:
                 if flags & os.O_EXCL:
                     raise
@@ -320,17 +337,19 @@ class FileSystem:
 
     async def open(self, process: Process, node: int, flags: int) -> Opened:
         """Open a file as the cluster or a usable cache has it now, and truncate it if the flags say so."""
-        subject, now = self._nodes[node], self._remote.driver.now()
-        failed_at, looked_up = self._retries.pop(process.pid, (now, None))
+        subject = self._nodes[node]
+        now = self._remote.driver.now()
+        retry = self._retries.pop(process.pid, None)
         # A writer always asks: it would otherwise lose its data to a file that was replaced a moment ago.
         is_known = self._nodes.answers.are_usable and not (subject.is_stale or _is_for_writing(flags))
         if not (subject.is_gone or is_known):
             await self._coherence.refresh(subject)
         # The kernel retries only once, and a file can be replaced again and again. The retry's lookup is recent enough.
-        is_retry = looked_up is subject and now < failed_at + _RETRY_SECONDS
+        is_retry = retry is not None and retry.looked_up is subject and now < retry.expires_at
         is_misnamed = self._nodes.is_news(subject, process.pid) or (subject.is_gone and not subject.is_private)
-        if (is_misnamed and not is_retry) or node != subject.number:  # An alias would have pages of its own.
-            self._retries[process.pid] = self._remote.driver.now(), None
+        is_alias = node != subject.number  # An alias would have pages of its own.
+        if is_alias or (is_misnamed and not is_retry):
+            self._retries[process.pid] = _Retry(expires_at=self._remote.driver.now() + _RETRY_SECONDS)
             if len(self._retries) > _RETRIES_MAX:
                 del self._retries[next(iter(self._retries))]
             raise failure(errno.ESTALE)
@@ -344,7 +363,8 @@ class FileSystem:
             self._lease.check_writable()
             if not self._may_write_all:  # Shells ignore the error of a close.
                 await self._remote.call(MayWrite(node.name))
-        handle, keeps_content = next(self._handles), node.cached.drops == node.cached.completed_drops
+        handle = next(self._handles)
+        keeps_content = node.cached.drops == node.cached.completed_drops
         file = self._files[handle] = _OpenFile(node, process.pid, is_writable, node.cached.drops)
         node.handles += 1
         try:
@@ -362,7 +382,8 @@ class FileSystem:
 
     async def flush(self, handle: int, lock_owner: int) -> None:
         """Save a file because a descriptor is closed, and release that process's ``fcntl`` locks on it."""
-        file, everything = self._files[handle], FileLock(lock_owner, is_exclusive=False)
+        file = self._files[handle]
+        everything = FileLock(lock_owner, is_exclusive=False)
         try:
             if file.is_writable:
                 await self._contents.save(file.node)
@@ -388,7 +409,7 @@ class FileSystem:
             raise OSError(error.errno, error.strerror)
 
     async def release(self, handle: int) -> None:
-        """End a handle, with all locks that were taken through it. This never fails."""
+        """Close a handle, and release all locks that were taken through it. This never fails."""
         file = self._files.pop(handle)
         node = file.node
         node.handles -= 1
@@ -409,7 +430,8 @@ class FileSystem:
             self._losses.add(node.number)
             if isinstance(error, RequestError) and error.errno == errno.EIO and error.reason is not Reason.LEASE_LOST:
                 self._timed_out_at = self._remote.driver.lease_time()
-        self._may_write_all &= error.errno != errno.EACCES
+        if error.errno == errno.EACCES:
+            self._may_write_all = False
         for file in self._files.values():
             if file.node is node and file.is_writable:
                 file.error = error
@@ -424,9 +446,12 @@ class FileSystem:
         """Write at an offset, or with ``is_append`` wherever the file ends."""
         file = self._files[handle]
         node = file.node
-        # The kernel caches an append at an offset that it has only guessed.
-        node.cached.has_pages |= not file.is_direct
-        await (self._contents.append(node, data) if is_append else self._contents.write(node, offset, data))
+        if not file.is_direct:  # The kernel caches even an append, at an offset that it has only guessed.
+            node.cached.has_pages = True
+        if is_append:
+            await self._contents.append(node, data)
+        else:
+            await self._contents.write(node, offset, data)
 
     async def write_late(self, handle: int, offset: int, data: bytes, *, is_append: bool = False) -> None:
         """Do a `write` that its program believes to be made already, so that a failure is a loss."""
@@ -463,7 +488,7 @@ class FileSystem:
         return [each._replace(stat=self._nodes.seen_through(number, each.stat)) for each in entries]
 
     def release_directory(self, handle: int) -> None:
-        """End the handle of a directory."""
+        """Close the handle of a directory."""
         del self._listings[handle]
 
     # Locks

@@ -37,6 +37,8 @@ class FormerNames:
         """Note which drops are complete, until cancelled."""
         while True:
             await self._wanted.wait()
-            self._wanted, issued = self._driver.event(), self._issued
+            # Settling covers only the drops so far. A ticket that is issued meanwhile starts another round.
+            self._wanted = self._driver.event()
+            issued = self._issued
             await self._kernel.settle()
             self._settled = issued

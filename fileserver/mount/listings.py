@@ -41,7 +41,8 @@ class Listing:
     async def read(self, offset: int, fits: Callable[[bytes], bool]) -> list[DirectoryEntry]:
         """Return the entries from an offset on, as long as they fit. Raises OSError."""
         first = max(offset, len(_DOTS))
-        if not offset or (first < len(self._names) and first not in self._page):
+        is_before_page = first < len(self._names) and first not in self._page
+        if offset == 0 or is_before_page:  # The program has rewound the directory, or sought backwards.
             self._last = self._names[first - 1] if first > len(_DOTS) else b""
             del self._names[first:]
             self._page = {}
@@ -54,30 +55,39 @@ class Listing:
                 raise failure(errno.ENOENT)
         leaves: dict[int, bytes] = {}
         for place in range(offset, len(self._names)):
-            if not fits(leaf := _leaf_of(self._names[place])):
+            leaf = _leaf_of(self._names[place])
+            if not fits(leaf):
                 break
             leaves[place] = leaf
-        prefix, generation = self.directory.name, self._generation
+        prefix = self.directory.name
+        generation = self._generation
         files = {place: (prefix + self._names[place], self._page[place]) for place in leaves if place >= first}
         markers = await self._markers([name for name, file in files.values() if not file.version])
         entries = []
         for place, leaf in leaves.items():
             if place < len(_DOTS):
                 stat = self._stat_of_dots(leaf)
-            elif (name := files[place][0]) in markers:
-                stat = self._stat(name, markers[name] or FOLDER, generation)
-            elif files[place][1].version:
-                stat = self._stat(*files[place], generation)
             else:
-                stat = self._nodes.preview(name, FOLDER)
+                name, file = files[place]
+                if name in markers:
+                    stat = self._stat(name, markers[name] or FOLDER, generation)
+                elif file.version:
+                    stat = self._stat(name, file, generation)
+                else:
+                    stat = self._nodes.preview(name, FOLDER)
             entries.append(DirectoryEntry(leaf, place + 1, stat))
         return entries
 
     async def _fetch(self, after: Name) -> None:
         """Take the next page, unless the directory turns out to have moved. Its old name would seem empty."""
-        directory, generation = self.directory, self._nodes.generation
-        prefix, marker = directory.name, directory.file
-        listed = await (self._list(prefix, prefix + after) if after else self._first_page(prefix))
+        directory = self.directory
+        generation = self._nodes.generation
+        prefix = directory.name
+        marker = directory.file
+        if after:
+            listed = await self._list(prefix, prefix + after)
+        else:
+            listed = await self._first_page(prefix)
         hidden = await self._hidden_by_next_page(listed)
         if directory is not self._nodes.root and (after or not listed):
             await self._coherence.refresh(directory)
@@ -86,7 +96,8 @@ class Listing:
                 return
         files = {name[len(prefix) :]: file for name, file in listed}
         self._last = next(reversed(files)) if len(listed) == PAGE_FILES else None
-        self._page, self._generation = {}, generation
+        self._page = {}
+        self._generation = generation
         for name, file in files.items():
             is_hidden = name + b"/" in files or prefix + name in hidden
             if name != after and _is_valid(_leaf_of(name)) and not is_hidden:
@@ -97,15 +108,19 @@ class Listing:
         """Return the files of a full page that share their name with a folder on a later page."""
         if len(listed) < PAGE_FILES:
             return set()
-        last = path_of(listed[-1][0])
+        last_name, _ = listed[-1]
+        last = path_of(last_name)
         doubtful = [name for name, file in listed if file.version and path_of(name) + b"/" > last]
         return {name for name in doubtful if not is_too_long(name + b"/") and await self._remote.list(name + b"/", 1)}
 
     async def _first_page(self, prefix: Name) -> Listed:
-        answers, number = self._nodes.answers, self.directory.number
-        if (listed := answers.get(prefix, number)) is None:
+        answers = self._nodes.answers
+        number = self.directory.number
+        listed = answers.get(prefix, number)
+        if listed is None:
             with answers.asking(prefix, number) as keep:
-                keep(listed := await self._list(prefix, b""))
+                listed = await self._list(prefix, b"")
+                keep(listed)
         return listed
 
     async def _list(self, prefix: Name, start: Name) -> Listed:
@@ -113,8 +128,16 @@ class Listing:
 
     async def _markers(self, names: list[Name]) -> dict[Name, File | None]:
         """Return the markers of directories, which a listing with folders leaves out."""
-        known = {name: node.file for name in names if (node := self._nodes.named(name)) and not node.is_stale}
-        return {**await self._remote.describe_all([name for name in names if name not in known]), **known}
+        known = {}
+        unknown = []
+        for name in names:
+            node = self._nodes.named(name)
+            if node is None or node.is_stale:
+                unknown.append(name)
+            else:
+                known[name] = node.file
+        fetched = await self._remote.describe_all(unknown)
+        return fetched | known
 
     def _stat(self, name: Name, file: File, generation: int) -> Stat:
         nodes = self._nodes
@@ -126,8 +149,11 @@ class Listing:
         return nodes.preview(name, file) if node is None else nodes.looked_up(node)
 
     def _stat_of_dots(self, leaf: bytes) -> Stat:
-        parent = self._nodes.named(split(self.directory.name)[0]) if leaf == b".." else None
-        return self._nodes.stat(parent or self.directory)._replace(node=0)
+        node = self.directory
+        if leaf == b"..":
+            parent_name, _ = split(node.name)
+            node = self._nodes.named(parent_name) or node
+        return self._nodes.stat(node)._replace(node=0)
 
 
 def _leaf_of(name: Name) -> bytes:

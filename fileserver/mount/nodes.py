@@ -39,6 +39,8 @@ from fileserver.mount.interface import ROOT, KernelCache, Stat
 from fileserver.mount.options import MountOptions
 
 _RECENT_NAMES: Final = 5000
+_REMEMBERED_GENERATIONS: Final = 2
+"""Changed names are remembered for this many generations. Skipping as many outdates every query in flight."""
 _DISPLACED_SECONDS: Final = 2.0
 """The kernel has long forgotten a node's old name after this time."""
 
@@ -107,7 +109,7 @@ class Node:
     lookups: int = 0
     cached: Cached = attrs.Factory(Cached)
     name_ticket: int = 0
-    """The ticket of `FormerNames` for the present name, once an event has removed that name."""
+    """The ticket of `FormerNames` for the current name, once an event has removed that name."""
     displaced: Displacement | None = None
 
     # The programs' use
@@ -132,7 +134,9 @@ class Node:
     @property
     def is_stale(self) -> bool:
         """Whether the cluster has to be asked before the node is shown."""
-        return self.heard > self.file.version if self.belief is Belief.CONFIRMED else self.belief is Belief.DOUBTED
+        if self.belief is Belief.CONFIRMED:
+            return self.heard > self.file.version
+        return self.belief is Belief.DOUBTED
 
     @property
     def is_gone(self) -> bool:
@@ -210,7 +214,9 @@ class NodeTable:
         """Return the mode, owner and times of a node, with its unsaved changes."""
         if node.edits is None and node.parsed is not None:
             return node.parsed
-        attributes = dict(node.file.attributes) | (node.edits.attributes if node.edits else {})
+        attributes = dict(node.file.attributes)
+        if node.edits is not None:
+            attributes |= node.edits.attributes
         date_ns = node.file.modified_us * 1000 or self._mounted_ns
         metadata = metadata_in(attributes, date_ns, self._options, is_directory=node.is_directory)
         node.parsed = None if node.edits else metadata
@@ -226,14 +232,20 @@ class NodeTable:
         size = self.size(node)
         version, changed_ns = node.entries_changed
         # A newer marker takes the time back only if a program has set that time, which gives it another ctime.
-        if version > node.file.version or (changed_ns and changed_ns > mtime_ns == ctime_ns):
+        is_time_explicit = mtime_ns != ctime_ns
+        is_change_later = changed_ns != 0 and changed_ns > mtime_ns
+        if version > node.file.version or (is_change_later and not is_time_explicit):
             mtime_ns = ctime_ns = changed_ns
-        links, seconds = int(not node.is_gone), 0 if node.is_stale or node.is_gone else CACHE_SECONDS
-        node.cached.has_stat |= bool(seconds)
+        links = 0 if node.is_gone else 1
+        if node.is_stale or node.is_gone:
+            seconds = 0
+        else:
+            seconds = CACHE_SECONDS
+            node.cached.has_stat = True
         return Stat(node.number, node.inode, mode, size, links, uid, gid, device, atime_ns, mtime_ns, ctime_ns, seconds)
 
     def preview(self, name: Name, file: File) -> Stat:
-        """Return the type and inode number of a file, without making a node for it."""
+        """Return the type and inode number of a file, without creating a node for it."""
         node = Node(0, _inode_of(name, file), name, file, self.root.mutex)
         return self.stat(node)._replace(cache_seconds=0)
 
@@ -286,7 +298,9 @@ class NodeTable:
     def is_outdated(self, name: Name, file: File, generation: int) -> bool:
         """Return whether a file may have changed since it was read by a query that began in this generation."""
         version = self._recent.get(name) or self._less_recent.get(name, 0)
-        return version > file.version > 0 or self.generation > generation + 1 or not self.is_trusted
+        has_newer_event = 0 < file.version < version
+        are_events_forgotten = self.generation >= generation + _REMEMBERED_GENERATIONS
+        return has_newer_event or are_events_forgotten or not self.is_trusted
 
     def install(self, name: Name, file: File, generation: int) -> Node | None:
         """Return the node for an answer, and update or add it. Return None if the file is known to have moved on."""
@@ -354,7 +368,8 @@ class NodeTable:
     def removed(self, name: Name, version: int) -> None:
         """Note that a name was removed, or given to another file."""
         self._remember(name, version)
-        if (node := self.named(name)) is not None and node.file.version < version:
+        node = self.named(name)
+        if node is not None and node.file.version < version:
             self._unlist(node)
             # A file may have been renamed elsewhere, and another one removed. The kernel never revives a directory.
             node.belief = Belief.GONE if node.is_directory else Belief.DOUBTED
@@ -362,14 +377,15 @@ class NodeTable:
     def renamed(self, source: Name, target: Name, version: int) -> None:
         """Note that a file has another name, or a directory with all that it contains."""
         is_directory = source.endswith(b"/")
-        for node in self._below(source) if is_directory else [self.named(source)]:
+        moved = self._below(source) if is_directory else [self.named(source)]
+        for node in moved:
             if node is not None and node.file.version < version:
                 self._relist(node, target + node.name[len(source) :], node.file)
                 node.doubt()  # The file has a new version.
                 self._kernel.drop_stat(node.number)
         self._remember(source, version)
         if is_directory:  # The listings that are in progress have the old names.
-            self.generation += 2
+            self.generation += _REMEMBERED_GENERATIONS
 
     def touch(self, directory: Node, version: int) -> None:
         """Note that the entries of a directory have changed."""
@@ -381,27 +397,30 @@ class NodeTable:
     # Changes anywhere
 
     def notice(self, name: Name, version: int, *, is_removal: bool) -> None:
-        """Take an event."""
+        """Apply an event to the node with this name, and to the directories above it."""
         self.answers.forget(name, exists=not is_removal)
         self._remember(name, version)
         is_known_marker = bool(self._markers.pop(name, 0))
         if name.endswith(b"/") and not is_removal:
             _put_recent(self._markers, name, version)
-        if (node := self.named(name)) is not None:
-            is_known_marker |= node.is_directory and not node.is_stale and node.identity != 0
+        node = self.named(name)
+        if node is not None:
+            if node.is_directory and not node.is_stale and node.identity:
+                is_known_marker = True
             if version <= max(node.file.version, node.heard):
                 return
             node.heard = version
-            if node in self.changing:
+            if node in self.changing:  # This may be our own change, which `change_in_flight` finds out at its end.
                 return
             self.invalidate(node)
             if is_removal and node.is_directory:
                 self.drop_entry(node)
             if is_removal and (node.is_directory or node.handles):
                 node.name_ticket = self.former_names.ticket()
-        if is_known_marker and not is_removal:
+        if is_known_marker and not is_removal:  # Editing a marker doesn't change the parent's entries.
             return
-        _put_recent(self._directory_dates, split(name)[0], self._options.date_ns())
+        parent_name, _ = split(name)
+        _put_recent(self._directory_dates, parent_name, self._options.date_ns())
         for directory in self._ancestors(name):
             if version <= max(directory.entries_changed.version, directory.file.version):
                 return
@@ -409,7 +428,7 @@ class NodeTable:
             self._kernel.drop_stat(directory.number)
             if directory.file.version or not is_removal or directory is self.root:
                 return
-            directory.doubt()  # Without a marker, a directory ends with its last file.
+            directory.doubt()  # Without a marker, a directory vanishes with its last file.
             self.drop_entry(directory, may_stay=True)
 
     def doubt(self, node: Node) -> None:
@@ -424,11 +443,11 @@ class NodeTable:
 
     def doubt_all(self) -> None:
         """Make all nodes stale, and all answers in flight, because events may have been missed."""
-        self.generation += 2
+        self.generation += _REMEMBERED_GENERATIONS
         self._markers.clear()
         self.answers.clear()
         for node in self._by_number.values():
-            if node.is_taken:  # Its pages are mapped, and fetching one in an outage would end the program with SIGBUS.
+            if node.is_taken:  # Its pages are mapped, and fetching one in an outage would kill the program with SIGBUS.
                 node.doubt()
             elif not node.is_gone:
                 self.doubt(node)
@@ -439,12 +458,14 @@ class NodeTable:
         Its files may be older than the nodes, or be others with the same identities. Directories go on by their names,
         so that programs keep their working directories. Open files fail, because no event would reach them any more.
         """
-        self._recent, self._less_recent = {}, {}
+        self._recent = {}
+        self._less_recent = {}
         self.answers.needed_version = 0
         for node in self._by_number.values():
             if node is self.root or (node.is_directory and self.named(node.name) is node):
                 self._relist(node, node.name, FOLDER)
-                node.heard, node.entries_changed = 0, EntryChange(0, self._options.date_ns())
+                node.heard = 0
+                node.entries_changed = EntryChange(0, self._options.date_ns())
             else:
                 if node.handles and not (node.is_private or node.is_taken):
                     node.failure = OSError(errno.ESTALE, "the cluster was restored or replaced")
@@ -458,9 +479,16 @@ class NodeTable:
 
     def drop_entry(self, node: Node, *, may_stay: bool = False) -> None:
         """Make the kernel look up a node's name again. While it knows a directory, it answers EISDIR by itself."""
+        if not node.lookups or node is self.root:
+            return
         directory, leaf = split(node.name)
-        if node.lookups and node is not self.root and (parent := self.named(directory)) is not None:
-            (self._kernel.expire_entry if may_stay else self._kernel.drop_entry)(parent.number, leaf)
+        parent = self.named(directory)
+        if parent is None:
+            return
+        if may_stay:
+            self._kernel.expire_entry(parent.number, leaf)
+        else:
+            self._kernel.drop_entry(parent.number, leaf)
 
     def _drop_content(self, node: Node) -> None:
         node.cached.changes += 1
@@ -475,14 +503,19 @@ class NodeTable:
     def _displace(self, node: Node) -> None:
         self.answers.forget(node.name)
         self.drop_entry(node)
-        node.displaced = Displacement(self._driver.now(), node.name_ticket or self.former_names.ticket(), set())
+        ticket = node.name_ticket
+        if not ticket:
+            ticket = self.former_names.ticket()
+        node.displaced = Displacement(self._driver.now(), ticket, informed_pids=set())
         self._kernel.drop_stat(node.number)
 
     def _remember(self, name: Name, version: int) -> None:
         if len(self._recent) >= _RECENT_NAMES:
-            self._recent, self._less_recent = {}, self._recent
+            self._less_recent = self._recent
+            self._recent = {}
             self.generation += 1
-        self._recent[name] = max(version, self._recent.get(name) or self._less_recent.get(name, 0))
+        last_version = self._recent.get(name) or self._less_recent.get(name, 0)
+        self._recent[name] = max(version, last_version)
 
     def _ancestors(self, name: Name) -> Iterator[Node]:
         while len(name) > len(self.root.name):
@@ -508,7 +541,8 @@ class NodeTable:
     def _relist(self, node: Node, name: Name, file: File) -> None:
         node.parsed = None
         if node.is_gone or node.number not in self._by_number:  # It was lost or forgotten with a request in flight.
-            node.name, node.file = name, file
+            node.name = name
+            node.file = file
             return
         holder = self.named(name)
         if holder is not node or file.identity != node.identity:
@@ -519,7 +553,8 @@ class NodeTable:
             self._by_name[name] = node
         if name != node.name:
             node.heard = node.name_ticket = 0  # That event was about the old name.
-        node.name, node.file = name, file
+        node.name = name
+        node.file = file
         if file.version:
             self._by_identity[node.identity] = node
 
@@ -540,4 +575,7 @@ def _put_recent(recent: dict[Name, int], name: Name, value: int) -> None:
 
 def _inode_of(name: Name, file: File) -> int:
     """Return an inode number on which all machines agree."""
-    return file.identity or 1 << 62 | int.from_bytes(blake2b(name, digest_size=7).digest())
+    if identity := file.identity:
+        return identity
+    # A directory without a marker has no identity. The high bit keeps the hash of its name apart from identities.
+    return (1 << 62) | int.from_bytes(blake2b(name, digest_size=7).digest())

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import errno
-import math
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.client.errors import (
     ClientError,
@@ -79,6 +78,13 @@ class RequestError(OSError):
         """Whether the same request may succeed once the cluster answers again."""
 
 
+class _Timeout(NamedTuple):
+    """A request that the cluster didn't answer in time."""
+
+    ended_at: float
+    explanation: str
+
+
 class Remote:
     """Sends requests. The methods raise `RequestError`, and those that return a `Reply` also `CONDITION_FAILED`."""
 
@@ -90,8 +96,7 @@ class Remote:
         self.skips_unknown = False
         """Whether files that aren't known at that instant count as missing."""
         self.report: Final = report
-        self._timeout: tuple[float, str] = -math.inf, ""
-        """When the last timeout ended, and its explanation."""
+        self._last_timeout: _Timeout | None = None
         self.on_reply: Callable[[], None] = lambda: None
         """Is called before an answer is used, which may be the first from another cluster."""
 
@@ -101,9 +106,10 @@ class Remote:
 
     async def perform(self, send: Send) -> Reply:
         """Return the reply that a function gets from the session."""
-        started_at, (timed_out_at, why) = self.driver.now(), self._timeout
-        if started_at < timed_out_at + _AFTERMATH_SECONDS:
-            raise RequestError(NotAppliedError(why))
+        started_at = self.driver.now()
+        timeout = self._last_timeout
+        if timeout is not None and started_at < timeout.ended_at + _AFTERMATH_SECONDS:
+            raise RequestError(NotAppliedError(timeout.explanation))
         seconds_left: float | None = None
         while True:
             try:
@@ -122,9 +128,10 @@ class Remote:
     def _noted(self, error: ClientError, started_at: float) -> RequestError:
         translated = RequestError(error)
         if translated.is_outage:
-            if started_at > self._timeout[0]:
+            # Requests that were in flight together share one report.
+            if self._last_timeout is None or started_at > self._last_timeout.ended_at:
                 self.report(f"calls fail with EIO: {error}; check the servers with the command status")
-            self._timeout = self.driver.now(), str(error)
+            self._last_timeout = _Timeout(self.driver.now(), str(error))
         return translated
 
     async def describe(self, name: Name) -> File | None:
@@ -146,7 +153,8 @@ class Remote:
             with suppress(OSError):
                 files[name] = await self.describe(name)
 
-        for task in [self.driver.spawn(partial(ask, name), "describe") for name in names]:
+        tasks = [self.driver.spawn(partial(ask, name), "describe") for name in names]
+        for task in tasks:
             await task.join()
         return files
 
@@ -161,14 +169,17 @@ class Remote:
         self, prefix: Name, limit: int, *, start: Name = b"", with_folders: bool = False
     ) -> list[tuple[Name, File]]:
         """Return the first files with a prefix, from the name ``start`` on."""
-        at = None if self.at is None else Partly(self.at.version) if self.skips_unknown else self.at.version
-        query = ListFiles(prefix, start, limit, True, with_folders, at)
+        at: int | Partly | None = None
+        if self.at is not None:
+            at = Partly(self.at.version) if self.skips_unknown else self.at.version
+        query = ListFiles(prefix, start, limit, with_details=True, with_folders=with_folders, at=at)
         return files_in(await self.call(query))
 
     async def read(self, name: Name, offset: int, size: int, version: int | None = None) -> tuple[File, bytes] | None:
         """Return a file with some of its content; None if there is no such file or version."""
+        query = ReadRange(name, offset, size, version or self.at, with_details=True, with_identity=True)
         try:
-            reply = await self.call(ReadRange(name, offset, size, version or self.at, True, with_identity=True))
+            reply = await self.call(query)
         except NoSuchFileError:
             return None
         except RequestError as error:

@@ -1,4 +1,4 @@
-"""Finds, makes, removes and renames files and directories.
+"""Finds, creates, removes and renames files and directories.
 
 Each change is one transaction, which also checks that the directories are still the ones that the kernel means. So a
 directory can't be removed while another machine creates a file in it, and two can't be moved into each other.
@@ -77,7 +77,8 @@ class Tree:
         async with self.mutex:
             while True:
                 generation = nodes.generation
-                name, file = await self._look_up(await self._name_in(process, parent, leaf), parent)
+                stem = await self._name_in(process, parent, leaf)
+                name, file = await self._look_up(stem, parent)
                 known = nodes.named(name)
                 if known is None or known.identity != file.identity:  # A cached listing may not have this file yet.
                     nodes.answers.forget(name, exists=True)
@@ -112,27 +113,37 @@ class Tree:
 
     async def _ask(self, name: Name) -> tuple[Name, File] | None:
         """Return the directory with a name and its marker, or else the file."""
-        directory, path = name + b"/", path_of(name)
+        directory = name + b"/"
+        path = path_of(name)
         listed = await self._remote.list(name, _NEIGHBOURS)
-        last_path = path_of(listed[-1][0]) if len(listed) == _NEIGHBOURS else None
-        if last_path is not None and last_path < path + b"/" and not is_too_long(directory):
-            listed += await self._remote.list(directory, 1)
+        # One listing usually finds both. But a full one may have stopped short of the directory, or even of the file.
+        may_miss_file = False
+        if len(listed) == _NEIGHBOURS:
+            last_name, _ = listed[-1]
+            last_path = path_of(last_name)
+            may_miss_file = last_path < path
+            if last_path < path + b"/" and not is_too_long(directory):
+                listed += await self._remote.list(directory, 1)
         files = dict(listed)
         if any(each.startswith(directory) for each in files):
             return directory, files.get(directory, FOLDER)
-        file = await self._remote.describe(name) if last_path is not None and last_path < path else files.get(name)
+        if may_miss_file:
+            file = await self._remote.describe(name)
+        else:
+            file = files.get(name)
         return None if file is None else (name, file)
 
-    # Making
+    # Creating
 
     async def make(
         self, process: Process, parent: Node, leaf: bytes, mode: int, *, device: int = 0, content: bytes = b""
     ) -> Node:
-        """Make a file of any type. Raises FileExistsError."""
+        """Create a file of any type. Raises FileExistsError."""
         nodes = self._nodes
         async with self.mutex:
             while True:
-                generation, stem = nodes.generation, await self._name_in(process, parent, leaf)
+                generation = nodes.generation
+                stem = await self._name_in(process, parent, leaf)
                 name = _checked(stem + b"/") if stat.S_ISDIR(mode) else stem
                 attributes = for_new_file(leaf, mode, device, process, nodes.metadata(parent), self._options)
                 rival = [Check(stem, 0)] if stat.S_ISDIR(mode) else []
@@ -180,7 +191,7 @@ class Tree:
                 stem = await self._name_in(process, parent, leaf)
                 name = stem + b"/"
                 try:
-                    self._nodes.removed(name, await self._commit([Delete(name), *_no_directory(stem)], left=parent))
+                    version = await self._commit([Delete(name), *_no_directory(stem)], left=parent)
                 except _Outdated:
                     continue
                 except VersionError:
@@ -190,6 +201,7 @@ class Tree:
                     if found == name and marker.version:
                         continue
                     raise failure(errno.ENOTEMPTY if found == name else errno.ENOTDIR) from None
+                self._nodes.removed(name, version)
                 return
 
     # Renaming
@@ -200,23 +212,30 @@ class Tree:
         """Move a file, or a directory with all that it contains."""
         is_directory = self._nodes.named(parent.name + name_of(leaf) + b"/") is not None
         while True:
-            async with self.mutex.exclusively() if is_directory else self.mutex:
+            exclusion = self.mutex.exclusively() if is_directory else self.mutex
+            async with exclusion:
                 await self._coherence.enter(process, parent, new_parent)
                 source = await self._name_in(process, parent, leaf)
                 target = await self._name_in(process, new_parent, new_leaf)
-                move = self._move_directory if is_directory else self._move_file
+                if source == target:
+                    return
                 try:
-                    if source != target:
-                        await move(source, target, parent, new_parent, may_replace)
+                    if is_directory:
+                        await self._move_directory(source, target, parent, new_parent, may_replace)
+                    else:
+                        await self._move_file(source, target, parent, new_parent, may_replace)
                 except _Outdated:
                     continue
                 except NoSuchFileError:
-                    is_directory = (await self._existing(source))[0] != source
+                    found, _ = await self._existing(source)
+                    is_directory = found != source
                     continue
                 return
 
     async def _move_file(self, source: Name, target: Name, left: Node, entered: Node, may_replace: bool) -> None:
-        commands = [*_no_directory(target), *([] if may_replace else [Check(target, 0)])]
+        commands = _no_directory(target)
+        if not may_replace:
+            commands.append(Check(target, 0))
         if (node := self._nodes.named(source)) is not None:
             await self._contents.save(node)  # Other machines must not find the new name with half of the content.
             if changes := for_rename(node.file.attributes, path_of(source), path_of(target)):
@@ -230,26 +249,33 @@ class Tree:
         self._nodes.renamed(source, target, version)
 
     async def _move_directory(self, source: Name, target: Name, left: Node, entered: Node, may_replace: bool) -> None:
-        old, new = source + b"/", _checked(target + b"/")
+        old = source + b"/"
+        new = _checked(target + b"/")
         if new.startswith(old):
             raise failure(errno.EINVAL)
         vacate: list[TransactionCommand] = [Check(target, 0)]
-        if (replaced := await self._ask(target)) is not None:
+        replaced_marker = None
+        existing = await self._ask(target)
+        if existing is not None:
+            existing_name, replaced_marker = existing
             await self._existing(source)
             if not may_replace:
                 raise failure(errno.EEXIST)
-            if replaced[0] == target:
+            if existing_name == target:
                 raise failure(errno.ENOTDIR)
-            if not replaced[1].version or old.startswith(new):
+            if not replaced_marker.version or old.startswith(new):
                 raise failure(errno.ENOTEMPTY)
             vacate.append(Delete(new))
-        vacate.append(CheckPrefix(new, False))
+        vacate.append(CheckPrefix(new, has_files=False))
+        commands: list[TransactionCommand] = [CheckPrefix(old, has_files=True), *vacate, RenameAll(old, new)]
         try:
-            version = await self._commit([CheckPrefix(old, True), *vacate, RenameAll(old, new)], left, entered)
+            version = await self._commit(commands, left, entered)
         except VersionError as error:
-            raise (failure(errno.ENOTEMPTY) if replaced and _is_about(error, new) else _Outdated()) from None
-        if replaced:
-            self._nodes.removed(new, replaced[1].version + 1)
+            if replaced_marker is not None and _is_about(error, new):
+                raise failure(errno.ENOTEMPTY) from None
+            raise _Outdated from None
+        if replaced_marker is not None:
+            self._nodes.removed(new, replaced_marker.version + 1)
         self._nodes.renamed(old, new, version)
 
     # Transactions
@@ -261,7 +287,8 @@ class Tree:
         node = self._nodes.named(name)
         keeper: AbstractAsyncContextManager[None] = nullcontext()
         if node is not None and node.handles:
-            keeper, commands = self._contents.removing(node), [CheckIdentity(name, node.identity), *commands]
+            keeper = self._contents.removing(node)
+            commands = [CheckIdentity(name, node.identity), *commands]
         try:
             async with keeper:
                 version = await self._commit(commands, left, entered)
@@ -282,15 +309,18 @@ class Tree:
     async def _commit(
         self, commands: Sequence[TransactionCommand], left: Node | None = None, entered: Node | None = None
     ) -> int:
-        """Make commands that take an entry from the directory ``left``, or add one to ``entered``, or both.
+        """Commit commands that take an entry from the directory ``left``, or add one to ``entered``, or both.
 
         Raises `_Outdated` if a directory isn't as believed, and `CONDITION_FAILED` if the commands are refused.
         """
         directories = [*dict.fromkeys(filter(None, (left, entered)))]
         names = [each.name for each in directories]
         may_vanish = left is not None and left is not entered and not left.identity and left is not self._nodes.root
-        # If the entry exists, so does a directory without a marker.
-        checks = [check for each in directories if each is not left or each.identity for check in self._checks(each)]
+        checks: list[TransactionCommand] = []
+        for directory in directories:
+            # A directory without a marker needs no check if an entry leaves it: that entry proves that it exists.
+            if directory is not left or directory.identity:
+                checks += self._checks(directory)
         try:
             if may_vanish and left is not None:
                 version = await self._commit_keeping(left, [*checks, *commands])
@@ -309,10 +339,10 @@ class Tree:
         return version
 
     async def _commit_keeping(self, directory: Node, commands: Sequence[TransactionCommand]) -> int:
-        """Make commands, and give a directory a marker if it would otherwise end with its last file."""
+        """Commit commands, and give a directory a marker if it would otherwise vanish with its last file."""
         name = directory.name
         try:
-            return await self._lease.commit([*commands, CheckPrefix(name, True)])
+            return await self._lease.commit([*commands, CheckPrefix(name, has_files=True)])
         except NoSuchFileError as error:
             if not _is_about(error, name):
                 raise
@@ -321,15 +351,16 @@ class Tree:
         except RequestError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                 raise
-            return await self._lease.commit(commands)  # Deleting has to work when there is no room.
+            return await self._lease.commit(commands)  # Deleting has to work without free space.
         finally:
             self._nodes.doubt(directory)
 
     def _checks(self, directory: Node) -> list[TransactionCommand]:
         if directory is self._nodes.root:
             return []
-        name, identity = directory.name, directory.identity
-        return [CheckIdentity(name, identity) if identity else CheckPrefix(name, True)]
+        if identity := directory.identity:
+            return [CheckIdentity(directory.name, identity)]
+        return [CheckPrefix(directory.name, has_files=True)]
 
 
 def _checked(name: Name) -> Name:
@@ -339,7 +370,10 @@ def _checked(name: Name) -> Name:
 
 
 def _no_directory(name: Name) -> list[TransactionCommand]:
-    return [] if is_too_long(name + b"/") else [CheckPrefix(name + b"/", False)]
+    directory = name + b"/"
+    if is_too_long(directory):
+        return []
+    return [CheckPrefix(directory, has_files=False)]
 
 
 def _is_about(error: ClientError, name: Name) -> bool:
