@@ -218,7 +218,8 @@ def _check_configuration(raft: Raft) -> None:
 
 
 def _check_members(raft: Raft, seen: _Seen) -> None:
-    before, before_index = seen.configuration, seen.configuration_index
+    before = seen.configuration
+    before_index = seen.configuration_index
     first_index = max(before_index, raft.log.memory_base) + 1
     for index, entry in enumerate(raft.log.entries(first_index, raft.configuration_index), first_index):
         if not entry.startswith(CONFIGURATION_KIND):
@@ -228,7 +229,8 @@ def _check_members(raft: Raft, seen: _Seen) -> None:
         _demand(raft, is_ready, "members were changed before the last change or an entry of this term was committed")
         shares_majorities = now.voters == before.voters or now.outgoing == before.voters
         _demand(raft, shares_majorities, "majorities of the old and the new members need not have a server in common")
-        before, before_index = now, index
+        before = now
+        before_index = index
 
 
 def _remember(raft: Raft, seen: _Seen, stretches: list[tuple[int, int]]) -> None:

@@ -224,7 +224,8 @@ class Raft(Core):
         """Return everything that has to be done since the last call."""
         if isinstance(self._state, Leadership):
             self._state.add_output()
-        ready, self.output = self.output, Ready()
+        ready = self.output
+        self.output = Ready()
         ready.commit_index = self.commit_index
         if self.disk.hard_state_due:
             ready.hard_state = HardState(self.current_term, self.voted_for, self.may_have_forgotten)
@@ -295,7 +296,8 @@ class Raft(Core):
         self._state.leave()
         had_removed = not self.progress.keys() <= self.configuration.members
         self._state = state
-        self.leader_id, self.is_leader = state.leader_id, isinstance(state, Leadership)
+        self.leader_id = state.leader_id
+        self.is_leader = isinstance(state, Leadership)
         if had_removed:
             self.choose_peers()
 

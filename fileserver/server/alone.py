@@ -77,7 +77,8 @@ class AloneBackend:
 
     def turn(self) -> None:
         """Remove expired files, and apply the batches that have been submitted."""
-        store, clock_us = self.store, self.clock_us()
+        store = self.store
+        clock_us = self.clock_us()
         was_halfway = store.is_halfway
         if not was_halfway:
             if not store.begin_to_advance(clock_us):
@@ -95,7 +96,8 @@ class AloneBackend:
         self._clock_waiters.tell(store.clock_us)
 
     def _apply_slice(self, clock_us: int) -> None:
-        store, batch = self.store, self._batches.popleft()
+        store = self.store
+        batch = self._batches.popleft()
         payload = b"" if store.is_halfway else batch.encode(store.cluster_version, self._date.read_us())
         results = store.apply_slice(clock_us, self.session, BytesIO(payload))
         if results is None:

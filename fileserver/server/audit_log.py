@@ -45,7 +45,8 @@ class Auditor:
 
     def record(self, event: str, details: Mapping[str, str]) -> None:
         """Record what has happened at this server. A permanent event goes through the log, so that all have it."""
-        fields, version = {"event": event, **details}, self._member.backend.store.cluster_version
+        fields = {"event": event, **details}
+        version = self._member.backend.store.cluster_version
         if _FREQUENT.match(event):
             self._log.write(fields, event if event == "sign-in failed" else f"{event} {details['user']}")
         else:
@@ -54,7 +55,8 @@ class Auditor:
 
     def rights_changed(self, session: int, proposal: Proposal, command: Command) -> None:
         """Record a command, with its own date: this server may be catching up."""
-        store, server = self._member.backend.store, self._member.node.replica.sessions[session].server_id
+        store = self._member.backend.store
+        server = self._member.node.replica.sessions[session].server_id
         line = json.loads(command.fields) if type(command) is NoteEvent else describe_change(store, proposal, command)
         date = datetime.fromtimestamp(store.date_us // 1000 / 1000, UTC) if store.date_us else datetime.now(UTC)
         self._write_once({"time": date.isoformat(timespec="milliseconds"), "event": "", **line, "server": str(server)})
@@ -82,19 +84,23 @@ def open_audit_log(stack: AsyncExitStack, member: Member) -> Auditor:
     """Record what a member applies from now on, until the stack closes. Raises OSError."""
     file = LogFile(path := member.directory / AUDIT_LOG_NAME, member.config.log_file_bytes, _is_permanent)
     file.open()
-    log, written, replica = stack.enter_context(JsonLog(file)), _resume(path), member.node.replica
+    log = stack.enter_context(JsonLog(file))
+    written = _resume(path)
+    replica = member.node.replica
     if written[0] in replica.predecessors:  # No entry of the log says that recover has replaced the members.
         fields = {"event": "cluster recovered", "user": "", "address": "", "predecessor": f"{written[0]:x}"}
         log.write({**fields, "entry": f"{replica.cluster_id:x}/{replica.applied_index}/1"})
     auditor = Auditor(log, member, written)
     member.backend.store.on_rights_changed = auditor.rights_changed
-    replica.on_members_changed, replica.on_skipping = auditor.members_changed, auditor.skipped
+    replica.on_members_changed = auditor.members_changed
+    replica.on_skipping = auditor.skipped
     return auditor
 
 
 def _resume(path: Path) -> tuple[int, int, int]:
     """Return the last position in the file, and end a line that a crash has cut."""
-    position, line = (0, 0, 0), b"\n"
+    position = (0, 0, 0)
+    line = b"\n"
     if path.is_file():  # A link may lead to a pipe.
         with suppress(OSError), path.open("r+b") as file:
             for line in file:

@@ -80,7 +80,9 @@ class Member:
 
     async def start(self, nursery: trio.Nursery, stop_requested: trio.Event) -> None:
         """Start the node, and the work that it needs in the background."""
-        node, store, directory = self.node, self.backend.store, self.directory
+        node = self.node
+        store = self.backend.store
+        directory = self.directory
         await nursery.start(run_node, node, self.transport)
         nursery.start_soon(watch_members, directory, self.config, node, self.transport, stop_requested)
         nursery.start_soon(stop_if_different, directory, self.backend.comparison)
@@ -112,7 +114,8 @@ async def open_member(
     recorded = members_file.read(directory, config)
     members = first_members(recorded, config)
     renewing = await run_in_thread(_renew_certificate, config, server_id)
-    encryption, runtime = Encryption(config, server_id), TrioRuntime()
+    encryption = Encryption(config, server_id)
+    runtime = TrioRuntime()
     loop = stack.enter_context(closing(EventLoop(runtime.now_us)))
     inbox = Inbox(loop.wake, _log_event)
     transport = _transport(config, server_id, listen_on, members, inbox, loop, directory, encryption.peers)
@@ -129,7 +132,8 @@ async def open_member(
     )
     store, storage, node = await recover(config, server_id, directory, make_node)
     stack.callback(storage.close)
-    options, blob_directory = _blob_options(config), BlobDirectory(storage.filesystem, directory, storage.health)
+    options = _blob_options(config)
+    blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
     blobs = BlobStore(blob_directory, store, node, options, runtime, _log_event)
     backend = ClusterBackend(
         config,

@@ -45,7 +45,10 @@ class Ports:
         stop_server: Callable[[], None],
     ) -> None:
         """The stack closes the logs. ``stop_server`` is called when the service has let a client stop the server."""
-        config, backend, node, directory = member.config, member.backend, member.node, member.directory
+        config = member.config
+        backend = member.backend
+        node = member.node
+        directory = member.directory
         record = open_audit_log(stack, member).record if config.audit_log else None
         service = Service(
             backend,
@@ -81,8 +84,10 @@ class Ports:
 
     async def start(self, nursery: trio.Nursery) -> None:
         """Serve clients, and run the jobs that propose through the service. The member must have started."""
-        member, service = self._member, self._clients.service
-        node, runtime = member.node, member.runtime
+        member = self._member
+        service = self._clients.service
+        node = member.node
+        runtime = member.runtime
         Relays(service, node, nursery, self._stop_server).start()
         nursery.start_soon(self._clients.run_loop, member.backend.turn, node.deadline_us)
         nursery.start_soon(pruner_for(service, node, runtime, member.backend.date).run)

@@ -111,7 +111,8 @@ class DiskSpace:
         is_full = self._storage.disk_full
         if not (is_full or self.is_memory_full or self.is_incomplete or self._has_flags or self._last_refusal):
             return 0
-        leads, refusal = self._raft.is_leader, self._refusal()
+        leads = self._raft.is_leader
+        refusal = self._refusal()
         return (
             (is_full and Shortage.DISK_FULL.value)
             | (is_full and self._storage.has_room_for_deletes and Shortage.ROOM_FOR_DELETES.value)

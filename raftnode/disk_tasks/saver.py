@@ -161,7 +161,8 @@ class Saver:
                 if self.attachments is not None:
                     await self.attachments.throttle()
                 group, self._queue = self._queue, []
-                self._busy, self._begun_us = True, self._runtime.now_us()
+                self._busy = True
+                self._begun_us = self._runtime.now_us()
                 try:
                     if self._is_upgrade_due:
                         self._is_upgrade_due = False

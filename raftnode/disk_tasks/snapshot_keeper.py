@@ -131,7 +131,8 @@ class SnapshotKeeper:
 
     @property
     def _is_due(self) -> bool:
-        attachments, due_bytes = self.attachments, self._due_log_bytes
+        attachments = self.attachments
+        due_bytes = self._due_log_bytes
         return self._applied_bytes - self._covered_bytes >= due_bytes or (
             attachments is not None and attachments.created_bytes - self._covered_attachment_bytes >= due_bytes
         )
@@ -208,13 +209,16 @@ class SnapshotKeeper:
 
     async def _make_room(self) -> bool:
         """Remove what the newest snapshot covers, if that is intact. Return whether the log has become shorter."""
-        storage, run_blocking = self._storage, self._runtime.run_blocking
-        latest, log_bytes = storage.snapshots.latest, storage.log_bytes
+        storage = self._storage
+        run_blocking = self._runtime.run_blocking
+        latest = storage.snapshots.latest
+        log_bytes = storage.log_bytes
         if latest is not None and latest != self._without_fallback:
             with suppress(SnapshotCorrupt, SnapshotGone):
                 await run_blocking(storage.snapshots.check, latest)
                 if not self.installing and latest == storage.snapshots.latest:
-                    self._without_fallback, storage.snapshots.needed = latest, ()
+                    self._without_fallback = latest
+                    storage.snapshots.needed = ()
                     self._step(SnapshotTaken(latest.index, latest.term, latest.size_bytes, latest.index + 1))
                     await run_blocking(storage.snapshots.remove_old, 1)
                     await run_blocking(storage.compact, latest.index + 1)
@@ -253,7 +257,8 @@ class SnapshotKeeper:
         self._set_due(meta.size_bytes)
         first_index_kept = self._first_index_kept(meta.index, previous_index)
         self._step(SnapshotTaken(meta.index, meta.term, meta.size_bytes, first_index_kept))
-        self._covered_bytes, self._covered_attachment_bytes = covered_bytes, attachment_bytes
+        self._covered_bytes = covered_bytes
+        self._covered_attachment_bytes = attachment_bytes
         if previous_index < meta.index:  # Otherwise the new snapshot has replaced a damaged one.
             await self._runtime.run_blocking(self._storage.compact, min(previous_index + 1, first_index_kept))
         self._say("snapshot made", index=meta.index, bytes=meta.size_bytes)
@@ -275,11 +280,13 @@ class SnapshotKeeper:
 
     async def free_disk(self) -> None:
         """Give up what is kept only for followers, because the disk is full. Raises DiskFailed."""
-        snapshots, latest = self._storage.snapshots, self._raft.snapshot
+        snapshots = self._storage.snapshots
+        latest = self._raft.snapshot
         snapshots.needed = ()
         oldest_index = await self._runtime.run_blocking(snapshots.remove_old)
         if latest is not None and oldest_index < latest.last_included_index:
-            index, term = latest.last_included_index, latest.last_included_term
+            index = latest.last_included_index
+            term = latest.last_included_term
             self._step(SnapshotTaken(index, term, latest.size, oldest_index + 1))
             await self._runtime.run_blocking(self._storage.compact, oldest_index + 1)
 
@@ -290,7 +297,8 @@ class SnapshotKeeper:
         assert term is not None, "the last applied entry is in the log, or just before it"
         writer = self._storage.snapshots.create(replica.applied_index, term)
         chunks = replica.snapshot()
-        self._is_reading_state, self._begun_at_bytes = True, self._applied_bytes
+        self._is_reading_state = True
+        self._begun_at_bytes = self._applied_bytes
         try:
             while group := await self._next_chunks(chunks):
                 await self._runtime.run_blocking(_append_all, writer.append, group)

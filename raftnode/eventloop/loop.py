@@ -113,7 +113,9 @@ class EventLoop:
 
     async def _run_blocking(self, turn: Callable[[], None], deadline_us: Callable[[], int], others: OtherTasks) -> None:
         """Wait in the loop's own poller, and let other tasks run only when they have something to do."""
-        shared_us, checked_us, now_us = 0, 0, self.now_us()
+        shared_us = 0
+        checked_us = 0
+        now_us = self.now_us()
         while True:
             if now_us >= checked_us + CHECK_US:
                 checked_us = now_us

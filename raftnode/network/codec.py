@@ -200,7 +200,8 @@ def decode(data: Chunk) -> Envelope:
 
 
 def _decode_strings(data: Chunk, offset: int) -> tuple[bytes, ...]:
-    strings, end = [], len(data)
+    strings = []
+    end = len(data)
     while offset < end:
         start = offset + _LENGTH.size
         if start > end:

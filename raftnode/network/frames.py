@@ -100,7 +100,8 @@ class FrameDecoder:
             if len(self._view) < _BUFFER_BYTES_MAX:
                 self._view = memoryview(bytearray(_BUFFER_BYTES_MAX))
             self._view[: len(rest)] = rest
-            self._start, self._end = 0, len(rest)
+            self._start = 0
+            self._end = len(rest)
         return self._view[self._end :]
 
     def received(self, size_bytes: int) -> list[Chunk]:

@@ -135,7 +135,8 @@ def common_version(one: Hello, other: Hello) -> int | None:
 
 def refusal_reason(theirs: Hello, ours: Hello, expected: Collection[int]) -> str | None:
     """Return why to refuse a connection to the server that sent ``theirs``; None if it is one of those expected."""
-    they, we = f"server {theirs.server_id}", f"server {ours.server_id}"
+    they = f"server {theirs.server_id}"
+    we = f"server {ours.server_id}"
     if common_version(theirs, ours) is None:
         older = they if theirs.highest_version < ours.lowest_version else we
         return f"{they} supports protocol {_versions(theirs)}, and {we} {_versions(ours)}: upgrade {older}"

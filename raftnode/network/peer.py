@@ -75,7 +75,8 @@ class Peer:
 
     def greeted(self, hello: Hello) -> None:
         """Note what the peer has said in a handshake."""
-        self.cluster_id, self.addresses = hello.cluster_id, hello.addresses
+        self.cluster_id = hello.cluster_id
+        self.addresses = hello.addresses
         self.supported_version = hello.supported_version
 
     def send(self, message: bytes, *, urgent: bool) -> bool:
@@ -155,7 +156,8 @@ class Peer:
             self.outbox.restart()
         else:
             self.outbox.clear()
-        self.link, self._poller = link, poller
+        self.link = link
+        self._poller = poller
 
     async def send_queued(self, link: Link) -> None:
         """Send what is queued until the connection is lost."""

@@ -385,7 +385,8 @@ class Transport:
             except BaseException:
                 link.close()
                 raise
-            peer.protocol_version, peer.dialled = common_version(theirs, self.identity), address
+            peer.protocol_version = common_version(theirs, self.identity)
+            peer.dialled = address
             peer.greeted(theirs)
             return link
         raise TimeoutError(why_late)
@@ -475,7 +476,8 @@ class Transport:
 
     def _why_refused(self, theirs: Hello) -> str | None:
         """Return why the server that has dialled can't be a peer; None if it can."""
-        ours, sender = self.identity, theirs.server_id
+        ours = self.identity
+        sender = theirs.server_id
         is_later_member = is_ahead(theirs, ours) and sender != ours.server_id
         # Without an id, this server can't tell its own cluster from one that had its address before.
         if theirs.cluster_id and not ours.cluster_id and sender in self.peers and self._is_astray(theirs):
@@ -500,7 +502,8 @@ class Transport:
                 del self._rivals[next(iter(self._rivals))]
 
     def _receive_on(self, link: Link, peer: Peer, hello: Hello) -> None:
-        address, old = peer_address(hello.addresses), peer.incoming
+        address = peer_address(hello.addresses)
+        old = peer.incoming
         if old is not None:  # The peer noticed earlier than this server that the old connection broke.
             self._close_incoming(old)
             # A server that has moved displaces its old connection too, but the old address doesn't come back.

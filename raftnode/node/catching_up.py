@@ -69,7 +69,8 @@ class CatchingUp:
         incoming = raft.incoming
         if incoming is not None and incoming.last_included_index > self._replica.applied_index:
             if self._is_done:
-                self._is_done, self._begun = False, None
+                self._is_done = False
+                self._begun = None
             self._wanted_index = raft.known_commit_index
             return True
         if self._is_done:

@@ -72,7 +72,8 @@ class EntryGate:
         if sender in self.held_proposals:
             held_until_us, earlier = self.held_proposals.pop(sender)
             if self._now_us() < held_until_us:
-                until_us, proposals = held_until_us, Proposals((*earlier, *proposals.items))
+                until_us = held_until_us
+                proposals = Proposals((*earlier, *proposals.items))
         for count, item in enumerate(proposals.items):
             if item.payload.startswith(NEEDS_ATTACHMENTS):
                 if not (self._raft.is_leader and (self._is_exempt or self._obtain(item.payload, sender))):
@@ -84,7 +85,8 @@ class EntryGate:
 
     def admit(self, message: AppendEntries, reading_us: int) -> AppendEntries:
         """Return a leader's message if it needn't wait. Otherwise return a heartbeat, and `release` it later."""
-        raft, held = self._raft, self.held
+        raft = self._raft
+        held = self.held
         if message.term < raft.current_term:
             return message
         self._enter(message.term)
@@ -111,7 +113,8 @@ class EntryGate:
                 yield held.popleft()
                 continue
             if count:
-                index, entries = message.prev_log_index, message.entries
+                index = message.prev_log_index
+                entries = message.entries
                 held[0] = _with(message, index + count, message.entries_term, entries[count:])
                 yield _with(message, index, message.prev_log_term, entries[:count])
             return
@@ -119,7 +122,8 @@ class EntryGate:
     def _enter(self, term: int) -> None:
         """Forget what belongs to earlier terms."""
         if term > self._term:
-            self._term, self.reading_us = term, 0
+            self._term = term
+            self.reading_us = 0
             self.held.clear()
             self.held_proposals.clear()
             self._attempts.clear()
@@ -128,7 +132,8 @@ class EntryGate:
         """Return how many entries of the first held message may pass."""
         for count, entry in enumerate(message.entries):
             if needs_attachments(entry):
-                is_known, payload = message.prev_log_index + count < self._raft.commit_index, entry[HEADER_BYTES:]
+                is_known = message.prev_log_index + count < self._raft.commit_index
+                payload = entry[HEADER_BYTES:]
                 if not (is_known or self._is_exempt or self._obtain(payload, message.leader_id)):
                     if count or len(self._attempts) == 1:  # Once is enough, although each turn looks at this entry.
                         self._look_ahead(count)

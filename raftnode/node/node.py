@@ -358,7 +358,9 @@ class Node:
 
     def turn(self, application: Application) -> None:
         """Handle everything that has happened since the last turn, and everything that follows from it."""
-        raft, barriers, now_us = self.raft, self._barriers, self._now_us()
+        raft = self.raft
+        barriers = self._barriers
+        now_us = self._now_us()
         missed_us = self.clock.missed_us
         self._receive(now_us)
         if self.clock.missed_us != missed_us:
@@ -422,7 +424,8 @@ class Node:
 
     def _receive_message(self, sender: int, envelope: codec.Envelope, now_us: int) -> None:
         self.disk_space.hear(sender, envelope.flags & ~codec.WATCHING_FLAG)
-        message, gate = envelope.message, self._gate
+        message = envelope.message
+        gate = self._gate
         if isinstance(message, Proposals):
             # A sender that stood still without noticing proposes old changes. It learns the time before it tries again.
             is_old = envelope.clock_us < self.clock.now_us() - MISSED_US_MIN
@@ -492,7 +495,8 @@ class Node:
 
         A leader first applies the entries of earlier terms, which may have raised it already.
         """
-        raft, oldest = self.raft, self.options.versions[0]
+        raft = self.raft
+        oldest = self.options.versions[0]
         version = self.replica.version
         if version != self._version:
             self._version = version
@@ -536,7 +540,8 @@ class Node:
     def _ask_for_barrier(self, now_us: int) -> None:
         if self._barriers.is_due and self.raft.leader_id is not None:
             self._barrier_asked_of = self._followed
-            self._barrier_asked_at_us, self._barrier_answered_us = now_us, 0
+            self._barrier_asked_at_us = now_us
+            self._barrier_answered_us = 0
             self.raft.step(ReadBarrier(self._barriers.begin()), now_us)
 
     def _carry_out(self) -> None:
@@ -577,7 +582,8 @@ class Node:
 
         Return whether anything was applied.
         """
-        raft, replica = self.raft, self.replica
+        raft = self.raft
+        replica = self.replica
         if raft.incoming is not None and not raft.incoming.complete:
             self._saver.overtake(replica.applied_index)
         if self._snapshots.installing:
@@ -602,8 +608,11 @@ class Node:
 
     def _apply_entries(self, now_us: int) -> int:
         """Apply at least a part of one committed entry, and return the size of the entries that are finished."""
-        raft, replica = self.raft, self.replica
-        until_us, applied_bytes, was_halfway = now_us + APPLY_SLICE_US, 0, replica.is_halfway
+        raft = self.raft
+        replica = self.replica
+        until_us = now_us + APPLY_SLICE_US
+        applied_bytes = 0
+        was_halfway = replica.is_halfway
         while True:
             first_index = replica.applied_index + 1
             last_index = first_index if replica.is_halfway else min(raft.commit_index, first_index + APPLY_COUNT - 1)
@@ -625,8 +634,10 @@ class Node:
     # Sending
 
     def _send(self, messages: list[Outgoing]) -> None:
-        clock_us, flags = self.clock.now_us(), self.disk_space.own_flags() | self._watching_flag
-        encoded_of, data = None, b""
+        clock_us = self.clock.now_us()
+        flags = self.disk_space.own_flags() | self._watching_flag
+        encoded_of = None
+        data = b""
         for outgoing in messages:
             if outgoing.message is not encoded_of:  # Several servers get the same message.
                 encoded_of = outgoing.message

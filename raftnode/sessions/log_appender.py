@@ -127,7 +127,8 @@ class LogAppender:
             self._round_begun_us = None
         elif self._wait_us and self._gathered_bytes > earlier_bytes:
             # Replying to many clients takes longer than the wait, so it starts again when the first one returns.
-            self._wait_until_us, self._wait_us = clock_us + self._wait_us, 0
+            self._wait_until_us = clock_us + self._wait_us
+            self._wait_us = 0
         if self._gathered_bytes >= self._expected_bytes:
             return True
         self._is_contended = clock_us < self._wait_until_us
@@ -141,8 +142,11 @@ class LogAppender:
             return
         clock_us = self._clock.now_us()
         stamp_us = max(clock_us, self._last_stamp_us)
-        queue, size_bytes = self._queue, self._gathered_bytes
-        self._queue, self._queued_bytes, self._gathered_bytes = [], 0, 0
+        queue = self._queue
+        size_bytes = self._gathered_bytes
+        self._queue = []
+        self._queued_bytes = 0
+        self._gathered_bytes = 0
         self._wait_until_us = 0  # Also if there is nothing to append: a deadline in the past would make the loop spin.
         batch = []
         senders = set()
@@ -159,7 +163,8 @@ class LogAppender:
             self._last_stamp_us = stamp_us
             self._stamped_term = self._raft.current_term
             self._round_index = self._raft.log.last_index + len(batch)
-            self._round_bytes, self._round_begun_us = size_bytes, clock_us
+            self._round_bytes = size_bytes
+            self._round_begun_us = clock_us
             others = frozenset(senders - {self._raft.server_id})
             self._wait_factor = FORWARDED_FACTOR if others else 1
             self._raft.step(Submit(tuple(batch), others), now_us)
@@ -181,7 +186,8 @@ class LogAppender:
     def _tick_us(self) -> int:
         """Return when something is due on the cluster clock, unless a stamp in the log has reached that time."""
         if self._due_index != self._replica.applied_index:  # Only applying can bring that time forward.
-            self._due_index, self._due_us = self._replica.applied_index, self._replica.machine.next_deadline_us()
+            self._due_index = self._replica.applied_index
+            self._due_us = self._replica.machine.next_deadline_us()
         return NEVER_US if self._due_us is None or self._due_us <= self._last_stamp_us else self._due_us
 
     def _entry(self, stamp_us: int, sender: int, proposal: Propose) -> bytes | None:

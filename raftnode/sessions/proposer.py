@@ -153,7 +153,8 @@ def _groups(proposals: list[Propose]) -> Iterator[tuple[Propose, ...]]:
     for proposal in proposals:
         if group and (size_bytes + len(proposal.payload) > MESSAGE_BYTES or len(group) == MESSAGE_COUNT):
             yield tuple(group)
-            group, size_bytes = [], 0
+            group = []
+            size_bytes = 0
         group.append(proposal)
         size_bytes += len(proposal.payload)
     if group:

@@ -37,8 +37,10 @@ from raftnode.versions import FIRST_VERSION, ClusterVersion, require_supported
 from statemachine.interface.configuration import CONFIGURATION_KIND, Configuration
 from statemachine.interface.immutable import immutable
 
-_BATCH, _OPEN_SESSION = int(EntryKind.BATCH), int(EntryKind.OPEN_SESSION)
-_EARLIER_BATCH, _EARLIER_OPEN_SESSION = int(EntryKind.EARLIER_BATCH), int(EntryKind.EARLIER_OPEN_SESSION)
+_BATCH = int(EntryKind.BATCH)
+_OPEN_SESSION = int(EntryKind.OPEN_SESSION)
+_EARLIER_BATCH = int(EntryKind.EARLIER_BATCH)
+_EARLIER_OPEN_SESSION = int(EntryKind.EARLIER_OPEN_SESSION)
 
 Results: TypeAlias = Any
 """What a machine returns for a batch. Only the machine itself knows what it means."""
@@ -210,7 +212,8 @@ class Replica:
                     return None
                 self.clock_us = stamp_us
             if kind == _BATCH:
-                earlier, self.history = self.history, CHECKSUM(entry, self.history)
+                earlier = self.history
+                self.history = CHECKSUM(entry, self.history)
                 outcome = self._apply_batch(session, sequence, acknowledged, payload)
                 if self.is_halfway:
                     self.history = earlier
@@ -263,7 +266,9 @@ class Replica:
             self.machine.end_session(session)
         self.sessions.clear()
         self.predecessors = (*filter(None, (self.cluster_id, *self.predecessors)),)[:PREDECESSORS_MAX]
-        self.applied_index, self.members, self.cluster_id = index, members, cluster_id
+        self.applied_index = index
+        self.members = members
+        self.cluster_id = cluster_id
         self.members_index = index
 
     def session_of(self, server_id: int) -> SessionProgress | None:
@@ -437,7 +442,8 @@ class ReplicaRestore:
         Raises:
             ValueError: the chunks aren't a whole snapshot.
         """
-        head, replica = self._head, self._replica
+        head = self._head
+        replica = self._replica
         if head is None:
             raise ValueError("the snapshot is empty")
         self._machine_restore.finish()
@@ -447,7 +453,8 @@ class ReplicaRestore:
         replica.is_halfway = False
         replica.sessions = head.sessions
         replica.history = head.history
-        replica.cluster_id, replica.predecessors = head.cluster_id, head.predecessors
+        replica.cluster_id = head.cluster_id
+        replica.predecessors = head.predecessors
         replica.members = head.members
         replica.members_index = head.members_index
         replica.upgrade(head.version)

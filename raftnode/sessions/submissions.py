@@ -139,7 +139,8 @@ class Submissions:
         if not self.session:
             return []
         self._fill_windows()
-        acknowledged, proposals = self.acknowledged, []
+        acknowledged = self.acknowledged
+        proposals = []
         for position in range(self._next_to_send, len(self._proposed)):
             submission = self._proposed[position]
             proposals.append(Propose(self.session, submission.sequence, acknowledged, submission.payload))

@@ -68,7 +68,8 @@ class DirectFile:
         if offset != self._end:
             self._read_block(start, offset - start)
         self._end = None
-        buffer, filled = self._buffer, offset - start
+        buffer = self._buffer
+        filled = offset - start
         for data in buffers:
             view = memoryview(data)
             while len(view) > BUFFER_BYTES - filled:

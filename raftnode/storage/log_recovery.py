@@ -231,12 +231,16 @@ def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, 
     for each of them would double the time that a server takes to start.
     """
     view = memoryview(data)
-    chain, sequence, salt, checksum = log.chain, log.sequence, header.salt, header.checksum
+    chain = log.chain
+    sequence = log.sequence
+    salt = header.salt
+    checksum = header.checksum
     limit = min(limit, len(data))
     offset = HEADER_BYTES
     last_offset = None
     index_due_at = 0
-    entries, covered_index = log.entries, log.covered_index
+    entries = log.entries
+    covered_index = log.covered_index
     add_entry = entries.append
     while offset + log_format.FRAME_HEAD_BYTES <= limit:
         magic, check, _, previous, body_bytes, flags, stretch_count, number = FRAME_HEAD.unpack_from(data, offset)
@@ -272,7 +276,10 @@ def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, 
         sequence += 1
         last_offset = offset
         offset = end
-    log.chain, log.sequence, log.salt, log.format_version = chain, sequence, salt, header.format_version
+    log.chain = chain
+    log.sequence = sequence
+    log.salt = salt
+    log.format_version = header.format_version
     log.last_frame_offset = last_offset
     return offset
 

@@ -314,7 +314,9 @@ class SegmentedLog:
 
     def _check_order(self, stretches: Sequence[Stretch], reset: tuple[int, int] | None) -> tuple[int, int]:
         """Return the index after these stretches, and the lowest index that they or the reset replace."""
-        first_index, next_index, lowest_index = self._first_index, self._next_index, self._next_index
+        first_index = self._first_index
+        next_index = self._next_index
+        lowest_index = self._next_index
         if reset is not None:
             first_index = next_index = reset[0] + 1
             lowest_index = 0

@@ -110,7 +110,8 @@ class _File:
         bounds = range(offset - offset % block_bytes, offset + len(data), block_bytes)
         for block in bounds:
             if rng.random() < chance:
-                begin, end = max(block, offset), min(block + block_bytes, offset + len(data))
+                begin = max(block, offset)
+                end = min(block + block_bytes, offset + len(data))
                 self._survive(begin, data[begin - offset : end - offset], rng)
 
     def _survive(self, offset: int, data: bytes, rng: random.Random) -> None:

@@ -128,5 +128,6 @@ class Candidacy(RoleState):
 
     def _wins_without_memory(self) -> bool:
         """Return whether a majority says yes, too few servers remember, and none of those has said no."""
-        voters, is_quorum = self.raft.configuration.electors, self.raft.configuration.is_quorum
+        voters = self.raft.configuration.electors
+        is_quorum = self.raft.configuration.is_quorum
         return is_quorum(self.votes) and not is_quorum(voters - self.forgetful) and self.rejections <= self.forgetful

@@ -113,7 +113,8 @@ class Following(RoleState):
         4. "Append any new entries not already in the log."
         5. "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)" (Figure 3.1).
         """
-        raft, log = self.raft, self.raft.log
+        raft = self.raft
+        log = raft.log
         if message.term < raft.current_term:
             self.refuse_entries(sender, message, NO_ROUND)
             return
@@ -139,7 +140,8 @@ class Following(RoleState):
 
     def _append_new_entries(self, first_index: int, term: int, entries: tuple[bytes, ...]) -> None:
         """Execute steps 3 and 4. Entries that are in the log already stay, with all that follow them."""
-        raft, log = self.raft, self.raft.log
+        raft = self.raft
+        log = raft.log
         present = log.count_matching(first_index, term, len(entries))
         if present == len(entries):
             return

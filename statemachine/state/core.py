@@ -100,7 +100,8 @@ class Core(ABC):
     def enter_term(self, term: int, voted_for: ServerId | None = None) -> None:
         """Enter a later term."""
         assert term > self.current_term, "the term would decrease"
-        self.current_term, self.voted_for = term, voted_for
+        self.current_term = term
+        self.voted_for = voted_for
         self.disk.hard_state_due = True
 
     def vote_for(self, candidate: ServerId) -> None:

@@ -68,7 +68,8 @@ class Restored:
         Raises:
             ValueError: Entries are missing, or have a later term than any that was saved.
         """
-        snapshot, stretches = self.snapshot, self.stretches
+        snapshot = self.snapshot
+        stretches = self.stretches
         index, term = (snapshot.last_included_index, snapshot.last_included_term) if snapshot is not None else (0, 0)
         log = Log(index, term)
         if not stretches:
@@ -126,7 +127,8 @@ class DiskState:
     def save_hard_state(self, hard_state: HardState, now_us: int) -> None:
         """Note that a ready value includes the current term and vote."""
         self.hard_state_due = False
-        self._hard_state_saving, self._saving_since_us = hard_state, now_us
+        self._hard_state_saving = hard_state
+        self._saving_since_us = now_us
 
     def hard_state_saved(self, hard_state: HardState, now_us: int) -> int | None:
         """Return how long saving the term and vote took, or None if they have changed since."""

@@ -76,7 +76,8 @@ def _continue_after(raft: Core, event: SnapshotInstalled) -> None:
        following it."
     6. "Discard the entire log" otherwise (Figure 5.3).
     """
-    index, term = event.last_included_index, event.last_included_term
+    index = event.last_included_index
+    term = event.last_included_term
     if raft.snapshot is None or index > raft.snapshot.last_included_index:
         raft.snapshot = SnapshotMeta(index, term, event.size)
         if raft.log.term_at(index) == term:

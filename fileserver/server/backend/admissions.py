@@ -73,7 +73,8 @@ class _Applicant:
         """Raises _RefusedError."""
         try:
             fields = json.loads(document)
-            client, nonce = Address.parse(fields["client"]), bytes.fromhex(fields["nonce"])
+            client = Address.parse(fields["client"])
+            nonce = bytes.fromhex(fields["nonce"])
             return cls(client, nonce, int(fields["replaces"]), int(fields["clock"]), int(fields["supported_version"]))
         except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError) as error:
             raise _RefusedError("the request to join can't be read") from error
@@ -184,10 +185,12 @@ class AdmissionDesk:
     async def _add(self, applicant: _Applicant) -> int | Error:
         node = self._node
         await _probe(self._place(applicant).peer, applicant.nonce, node.raft.server_id)
-        server_id, why = 0, "the change wasn't committed in time"
+        server_id = 0
+        why = "the change wasn't committed in time"
         with trio.move_on_after(CHANGE_SECONDS):
             while node.raft.is_leader:
-                server, present = self._place(applicant), node.raft.configuration
+                server = self._place(applicant)
+                present = node.raft.configuration
                 if server.server_id in present.members:
                     if node.raft.configuration_index <= node.raft.commit_index:
                         return server.server_id
@@ -204,7 +207,8 @@ class AdmissionDesk:
     def _place(self, applicant: _Applicant) -> ServerConfig:
         """Return the member that has the applicant's address, or else a new one. Raises _RefusedError."""
         present = self._node.raft.configuration
-        members, replaced = members_of(present), applicant.replaces
+        members = members_of(present)
+        replaced = applicant.replaces
         if replaced and replaced not in members:
             known = ", ".join(map(str, members))
             raise _RefusedError(f"server {replaced} can't be replaced, as it isn't a member; these are: {known}")
@@ -246,7 +250,8 @@ async def _probe(peer: Address, nonce: bytes, own_id: int) -> None:
     try:
         with trio.move_on_after(PROBE_SECONDS):
             async with await trio.open_tcp_stream(peer.host, peer.port) as stream:
-                why, received = "another program answers there", b""
+                why = "another program answers there"
+                received = b""
                 while len(received) < len(nonce) and (more := await stream.receive_some(len(nonce))):
                     received += more
                 if received == nonce:

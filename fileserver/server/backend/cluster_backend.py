@@ -220,7 +220,8 @@ class ClusterBackend:
     @property
     def _has_applied_everything(self) -> bool:
         """Whether this server has caught up with a leader since its start, and has applied all that it knows of."""
-        raft, applied_index = self._node.raft, self._node.replica.applied_index
+        raft = self._node.raft
+        applied_index = self._node.replica.applied_index
         known_index = max(raft.known_commit_index, min(self._last_index_at_start, raft.log.last_index))
         has_caught_up = applied_index > self._applied_index_at_start and not raft.may_have_forgotten
         return has_caught_up and applied_index >= known_index
@@ -231,7 +232,8 @@ class ClusterBackend:
 
     def is_busy(self) -> bool:
         """Return whether any request is in flight, or the log has entries that aren't committed yet."""
-        raft, changes = self._node.raft, self._changes
+        raft = self._node.raft
+        changes = self._changes
         is_pending = bool(changes.gathering or changes.in_flight or self._queries.waiting)
         return is_pending or raft.commit_index < raft.log.last_index
 

@@ -91,7 +91,8 @@ class Comparison:
 
         Checkpoints from before the start are skipped. Content that was deleted after them may be gone from the disk.
         """
-        checkpoint, node = self._store.checkpoint, self._node
+        checkpoint = self._store.checkpoint
+        node = self._node
         if self._is_replaying:
             self._is_replaying = node.replica.applied_index < min(self._last_index_at_start, node.raft.log.last_index)
             self._noticed = checkpoint
@@ -110,8 +111,11 @@ class Comparison:
                 await self._hash(self._noticed)
 
     async def _hash(self, checkpoint: CheckpointState) -> None:
-        self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
-        self.large_bytes, self.unreadable = 0, None
+        self.checkpoint = checkpoint.name
+        self.digest = None
+        self.files = 0
+        self.large_bytes = 0
+        self.unreadable = None
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
         while (files := checkpoint.next_slice(SLICE_FILES, SLICE_BYTES)) is not None:
             if not await self._add(digest, files, checkpoint):

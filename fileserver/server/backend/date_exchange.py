@@ -44,7 +44,8 @@ class DateExchange:
 
     async def run(self, say: Say) -> None:
         """Ask for the reports that are needed, until cancelled."""
-        raft, was_wrong = self._node.raft, False
+        raft = self._node.raft
+        was_wrong = False
         while True:
             await self._runtime.sleep(REPORT_US)
             own = self.update()

@@ -70,7 +70,8 @@ def members_of(configuration: Configuration) -> dict[int, ServerConfig]:
 
 def configuration_of(voters: Iterable[ServerConfig], learners: Iterable[ServerConfig] = ()) -> Configuration:
     """Return the configuration that consists of these servers."""
-    voters, learners = list(voters), list(learners)
+    voters = list(voters)
+    learners = list(learners)
     return Configuration(
         [server.server_id for server in voters],
         [server.server_id for server in learners],

@@ -50,7 +50,9 @@ class PendingBlobs:
 
     def check(self) -> None:
         """Fail the uploads that can't go on or have waited too long, and ask again for the others."""
-        node, clock, now_us = self._node, self._clock, self._clock.now_us()
+        node = self._node
+        clock = self._clock
+        now_us = clock.now_us()
         is_full = node.refuses_changes or self._blobs.writer.disk_full is not None
         for ids, pending in [*self.waiting.items()]:
             size_bytes = 0 if node.raft.leader_id is None else sum(blob_id.size for blob_id in ids)

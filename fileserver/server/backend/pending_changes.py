@@ -60,7 +60,8 @@ class PendingChanges:
     def gather(self, batch: ChangeBatch) -> None:
         """Add changes to the next batch."""
         if self.gathering is None:
-            self.gathering, self._gathering_since_us = batch, self._clock.now_us()
+            self.gathering = batch
+            self._gathering_since_us = self._clock.now_us()
         else:
             self.gathering.absorb(batch)
         if self._node.takes_batch(self.waiting_bytes):
@@ -117,7 +118,8 @@ class PendingChanges:
 
     def _propose_rest(self, batch: ChangeBatch, results: Sequence[Result], since_us: int) -> None:
         """Propose again what the store has postponed (:mod:`fileserver.store.meter`)."""
-        meter, memory_full = self._store.meter, None
+        meter = self._store.meter
+        memory_full = None
         if meter.awaits_confirmation and (memory_full := self._check_memory()) is None:
             self.submit(confirmation(meter), Lane.SMALL)
         for place, rest in enumerate(batch.partly_applied(results, memory_full)):

@@ -41,7 +41,8 @@ def status_of(
 ) -> ServerStatus:
     """Return most of the status. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
-    failure, servers = _failure(node, store, blobs), _status_of_members(node, config)
+    failure = _failure(node, store, blobs)
+    servers = _status_of_members(node, config)
     return ServerStatus(
         id=raft.server_id,
         cluster=config.cluster,

@@ -32,5 +32,6 @@ class Suspension:
         """Return whether requests that arrive now may be old. ``missed_us`` is how long the clock has stood still."""
         if now_us > self._looked_us + self._longest_us or missed_us != self._missed_us:
             self._refuses_until_us = now_us + REFUSAL_US
-        self._looked_us, self._missed_us = now_us, missed_us
+        self._looked_us = now_us
+        self._missed_us = missed_us
         return now_us < self._refuses_until_us

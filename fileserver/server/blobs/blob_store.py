@@ -55,7 +55,8 @@ class BlobStore:
         self._options: Final = options
         self._runtime: Final = runtime
         self._say: Final = say
-        states, fetches = BlobStates(directory.recover()), FetchQueue(runtime)
+        states = BlobStates(directory.recover())
+        fetches = FetchQueue(runtime)
         self.states: Final = states
         self._fetches: Final = fetches
         self.cache: Final = BlobCache(self._table, self._cache_limit_bytes)
@@ -71,7 +72,8 @@ class BlobStore:
         self._sweeper: Final = Sweeper(node, states, self.writer, self.exchange, runtime)
         self._expect(store.stagings.promised)
         # The store and the node exist first, because they load the snapshot.
-        self._table.on_sealed, self._table.on_promised = self._sealed, self._promised
+        self._table.on_sealed = self._sealed
+        self._table.on_promised = self._promised
         self._table.on_freed = self.writer.release
         node.attach(self)
         node.disk_space.is_incomplete = True  # Until this server has found out.
@@ -79,8 +81,10 @@ class BlobStore:
 
     def _replay_with_saved_history(self, *, has_had_blobs: bool) -> None:
         """Raise the history's limit only after the log is applied, or it would keep blobs whose files were removed."""
-        store, node = self._store, self._node
-        saved_bytes, wanted_bytes = store.saved_history_bytes, store.history.limit_bytes
+        store = self._store
+        node = self._node
+        saved_bytes = store.saved_history_bytes
+        wanted_bytes = store.history.limit_bytes
         if saved_bytes is None or saved_bytes == wanted_bytes or not (self._table.count or has_had_blobs):
             return
 
@@ -111,7 +115,8 @@ class BlobStore:
         """Return whether this server may lack content of the store. Blobs that are about to be written don't count."""
         if not (self.scrubber.has_checked_presence and self._node.has_caught_up_once):
             return True
-        disk_space, promised = self._node.disk_space, self._store.stagings.promised
+        disk_space = self._node.disk_space
+        promised = self._store.stagings.promised
         unsaved = self.states.unsaved if disk_space.is_full or disk_space.is_incomplete else ()
         return bool(self.states.damaged) or any(each not in promised for each in chain(self.states.expected, unsaved))
 

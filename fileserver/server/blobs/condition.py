@@ -17,7 +17,8 @@ class Condition:
 
     def notify_all(self) -> None:
         """Wake all tasks that wait."""
-        signal, self._signal = self._signal, self._runtime.signal()
+        signal = self._signal
+        self._signal = self._runtime.signal()
         signal.set()
 
     async def wait(self, timeout_us: int | None = None) -> None:

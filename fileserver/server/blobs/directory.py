@@ -78,8 +78,10 @@ class BlobDirectory:
             DiskFailed: nothing more can be written.
         """
         self._health.require()
-        filesystem, temporary = self._filesystem, self.path / _TEMPORARY_NAME
-        footer, handle = encode_footer(blob_id, blocks), None
+        filesystem = self._filesystem
+        temporary = self.path / _TEMPORARY_NAME
+        footer = encode_footer(blob_id, blocks)
+        handle = None
         try:
             handle = self._create(temporary)
             try:

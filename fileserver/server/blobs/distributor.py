@@ -142,7 +142,8 @@ class BlobDistributor:
                 self._send(member, Step.OFFER, ids)
 
     def _stored(self, member: int, ids: BlobIds) -> None:
-        raft, spread = self._node.raft, self._spreads.get(ids)
+        raft = self._node.raft
+        spread = self._spreads.get(ids)
         if spread is None:
             return
         spread.holders.add(member)

@@ -67,7 +67,8 @@ class BlobExchange:
         if message.kind in REQUESTS:
             self._answer(sender, message)
             return
-        key, now_us = (sender, message.blob_id), self._runtime.now_us()
+        key = (sender, message.blob_id)
+        now_us = self._runtime.now_us()
         request = self._requests.get(key)
         if (since_us := self._overdue.pop(key, request.progress_us if request else None)) is not None:
             self._timeouts_us[sender] = min(max((now_us - since_us) * _TIMEOUT_FACTOR, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
@@ -90,14 +91,16 @@ class BlobExchange:
     # Answering
 
     def _answer(self, sender: int, request: BlobMessage) -> None:
-        sealer, blob_id = self._store.sealer, request.blob_id
+        sealer = self._store.sealer
+        blob_id = request.blob_id
         is_created = blob_id.number < sealer.next_number
         if sealer.has_freed(blob_id) or blob_id in self._states.gone:
             self._send(sender, request._replace(kind=Kind.GONE))
         elif request.kind is Kind.PROBE:
             self._send(sender, request._replace(kind=Kind.NEEDED if is_created else Kind.UNKNOWN))
         elif self._states.has(blob_id):
-            blob, start = sealer.table.open(blob_id), request.first * BLOCK_BYTES
+            blob = sealer.table.open(blob_id)
+            start = request.first * BLOCK_BYTES
             extent = blob.whole()[start : start + BLOCKS_PER_MESSAGE * BLOCK_BYTES]
             if blocks := extent.from_memory():
                 self._send_blocks(sender, request, blocks)
@@ -121,7 +124,9 @@ class BlobExchange:
         Otherwise return `GONE` if any server says so, or `DAMAGED` if even the leader or the server that has vouched
         says so, or else `UNKNOWN`.
         """
-        raft, source, outcome = self._node.raft, fetch.source, Kind.UNKNOWN
+        raft = self._node.raft
+        source = fetch.source
+        outcome = Kind.UNKNOWN
         first = self._preferred if source is None else source.server
         voucher = source.server if source is not None and source.has_vouched else None
         others = {*raft.configuration.members, raft.leader_id, source and first} - {None, raft.server_id}
@@ -163,7 +168,8 @@ class BlobExchange:
         self, server: int, kind: Kind, blob_id: BlobId, firsts: Iterable[int], parts: dict[int, tuple[bytes, ...]]
     ) -> bool:
         """Send requests whose blocks will be added to ``parts``. Return whether to call `_await_answers`."""
-        key, runtime = (server, blob_id), self._runtime
+        key = (server, blob_id)
+        runtime = self._runtime
         if key in self._requests:  # A probe and a request for the same blob would get each other's answers.
             return False
         self._overdue.pop(key, None)
@@ -175,7 +181,8 @@ class BlobExchange:
 
     async def _await_answers(self, server: int, blob_id: BlobId, fetch: Fetch | None = None) -> Kind | None:
         """Wait until a request is answered or overdue, and return any answer other than blocks."""
-        key, runtime = (server, blob_id), self._runtime
+        key = (server, blob_id)
+        runtime = self._runtime
         request = self._requests[key]
         while request.unanswered and request.verdict is None and self._node.supported_version(server) is not None:
             deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)

@@ -66,7 +66,8 @@ class BlobFetcher:
         A blob that even the leader can't read counts as damage. Waiting for it would keep this server from helping
         with all other files, and from voting to delete that one.
         """
-        missing, progress = list[BlobId](), FetchProgress()
+        missing: list[BlobId] = []
+        progress = FetchProgress()
         for count, blob in enumerate(blobs, 1):
             progress.total_bytes += blob.id.size
             if not self._states.has(blob.id):
@@ -78,7 +79,9 @@ class BlobFetcher:
         return not missing or await self._fetch_missing(missing, progress)
 
     async def _fetch_missing(self, missing: Iterable[BlobId], progress: FetchProgress) -> bool:
-        waiting, outcomes, finished = set[BlobId](), set[Kind](), Condition(self._runtime)
+        waiting: set[BlobId] = set()
+        outcomes: set[Kind] = set()
+        finished = Condition(self._runtime)
 
         def done(fetch: Fetch) -> None:
             waiting.remove(fetch.blob_id)
@@ -106,7 +109,8 @@ class BlobFetcher:
     def _log(self, progress: FetchProgress) -> None:
         if (now_us := self._runtime.now_us()) >= progress.next_log_us:
             progress.next_log_us = now_us + _LOG_EVERY_US
-            files, size_bytes = progress.missing_files, progress.missing_bytes
+            files = progress.missing_files
+            size_bytes = progress.missing_bytes
             self._say("fetching content", files=files, bytes=size_bytes, total_bytes=progress.total_bytes)
 
     async def retry(self, pause_us: int) -> None:
@@ -139,7 +143,9 @@ class BlobFetcher:
         self._queue.finish(fetch)
 
     async def _fetch(self, fetch: Fetch) -> Kind:
-        writer, blob_id, source = self._writer, fetch.blob_id, fetch.source
+        writer = self._writer
+        blob_id = fetch.blob_id
+        source = fetch.source
         await writer.throttle()
         if not self._is_wanted(blob_id, source):
             return Kind.GONE

@@ -48,7 +48,8 @@ class Scrubber:
 
     async def run(self) -> None:
         """Make rounds until cancelled. Raises DiskFailed."""
-        table, run_blocking = self._store.sealer.table, self._runtime.run_blocking
+        table = self._store.sealer.table
+        run_blocking = self._runtime.run_blocking
         first = await run_blocking(self._directory.read_scrub_position) % SLICES if self._states.saved else 0
         while True:
             end = SLICES

@@ -80,7 +80,8 @@ class BlobStates:
 
     def apply(self, trigger: Trigger, blob_id: BlobId) -> BlobState | None:
         """Follow `TRANSITIONS`. Return the state that the blob has left; None if the trigger changes nothing."""
-        old, (ended, new) = self[blob_id], TRANSITIONS[trigger]
+        old = self[blob_id]
+        ended, new = TRANSITIONS[trigger]
         if old not in ended:
             return None
         if old is not BlobState.ABSENT:

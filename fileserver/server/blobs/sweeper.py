@@ -35,7 +35,8 @@ class Sweeper:
 
     async def run(self) -> None:
         """Make passes whenever the disk is full and this server is behind, until cancelled."""
-        node, runtime = self._node, self._runtime
+        node = self._node
+        runtime = self._runtime
         while True:
             begun_us = runtime.now_us()
             is_behind = node.is_applying_paused or node.raft.known_commit_index > node.raft.log.last_index

@@ -77,7 +77,8 @@ class BlobWriter:
     def __attrs_post_init__(self) -> None:
         self._table = self._store.sealer.table
         self._unused = sorted(blob_id for blob_id in self._states.saved if self._table.get(blob_id) is None)
-        self._work, self._progress = Condition(self._runtime), Condition(self._runtime)
+        self._work = Condition(self._runtime)
+        self._progress = Condition(self._runtime)
 
     def apply(self, event: Trigger, blob_id: BlobId) -> bool:
         """Change a blob's state, and do what follows from that. Return False if the event changes nothing."""
@@ -196,7 +197,8 @@ class BlobWriter:
 
     async def _write_unsaved(self) -> bool:
         """Write a batch, and return whether that has worked."""
-        batch, outcomes = self._next_batch(), list[str]()
+        batch = self._next_batch()
+        outcomes: list[str] = []
         disk_full = None
         try:
             if batch and self._node.disk_space.is_using_reserve:
@@ -215,9 +217,11 @@ class BlobWriter:
         return len(outcomes) == len(batch) > 0
 
     def _next_batch(self) -> _Batch:
-        batch, room_bytes = [], self._options.written_at_once_bytes
+        batch = []
+        room_bytes = self._options.written_at_once_bytes
         # Uploads and entries mustn't wait behind thousands of sealed blobs, nor starve the snapshot that needs those.
-        oldest, half = iter(self._states.unsaved), _WRITTEN_AT_ONCE // 2
+        oldest = iter(self._states.unsaved)
+        half = _WRITTEN_AT_ONCE // 2
         ids = chain(islice(oldest, half), islice(self._after_write, half), islice(oldest, half))
         for blob_id in dict.fromkeys(ids):
             if (blob := self._table.get(blob_id)) is not None:

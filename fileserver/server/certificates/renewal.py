@@ -36,7 +36,8 @@ def renew_if_due(config: ClusterConfig, server_id: int, now: float) -> bool:
         CertificateError: the authority's files can't be used, or the certificate can't be written.
     """
     files = own_files(config, server_id)
-    authority, hosts = Authority.of(config, server_id), hosts_of(config.server(server_id), config)
+    authority = Authority.of(config, server_id)
+    hosts = hosts_of(config.server(server_id), config)
     lifetime = config.certificate_lifetime_seconds
     with suppress(CertificateError):
         validity = authority.validity_of(TlsFiles(files.cert).read().cert, hosts)

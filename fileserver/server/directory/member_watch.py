@@ -123,13 +123,15 @@ def with_addresses(present: Configuration, said: dict[int, str]) -> Configuratio
 
 def give_votes(node: Node, transport: Transport) -> str | None:
     """Begin the change that a connected learner asks for; return why that isn't possible now, if so."""
-    present, announced = node.raft.configuration, _announcements(transport)
+    present = node.raft.configuration
+    announced = _announcements(transport)
     if present.outgoing or node.raft.configuration_index > node.raft.commit_index:
         return None
     learners = present.learners - present.wanted
     for member in sorted(learners & announced.keys() - present.voters):
         if (replaced := announced[member].replaces) is not None:
-            voters, others = present.wanted - {replaced} | {member}, learners - {replaced, member}
+            voters = present.wanted - {replaced} | {member}
+            others = learners - {replaced, member}
             return node.change_members(Configuration(voters, others, addresses=present.addresses))
     return None
 

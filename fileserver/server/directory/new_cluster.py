@@ -64,7 +64,8 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
     storage, recovered, store, replica = _open(filesystem, directory, owner, lambda blob: in_log.add(blob.id))
     try:
         snapshot_term = 0 if recovered.snapshot is None else recovered.snapshot.term
-        index, term = replica.applied_index + 1, max(recovered.hard_state.current_term, snapshot_term) + 1
+        index = replica.applied_index + 1
+        term = max(recovered.hard_state.current_term, snapshot_term) + 1
         members = configuration_of([server])
         replica.begin_new_cluster(index, members, int.from_bytes(filesystem.random_bytes(8), "little") & _ID_MAX | 1)
         store.skip_versions(date_us)

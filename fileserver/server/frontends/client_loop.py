@@ -152,7 +152,8 @@ class ClientLoop:
         self.service.begin_pass()
         # A system call leaves the processor's caches cold, so the requests are handled after all of these calls.
         for connection, data in self._receive(ready):
-            connection.received_at, conversation = now, connection.conversation
+            connection.received_at = now
+            conversation = connection.conversation
             conversation.receive(data)
             if conversation.input.is_unparsed or not data:  # The conversation may not want more.
                 self._updated.append(connection.fd)
@@ -161,7 +162,8 @@ class ClientLoop:
 
     def _receive(self, ready: list[tuple[int, int]]) -> list[tuple[SocketConnection, bytes]]:
         """Return what has arrived on each socket."""
-        connections, received = self._connections, []
+        connections = self._connections
+        received = []
         for fd, mask in ready:
             connection = connections.get(fd)
             if connection is None:
@@ -210,13 +212,15 @@ class ClientLoop:
 
     def _flush(self) -> None:
         """Send what conversations have to send, and watch their sockets for what they wait for now."""
-        updated, connections = self._updated, self._connections
+        updated = self._updated
+        connections = self._connections
         while updated:
             if (fd := updated.popleft()) not in connections:
                 continue
             connection = connections[fd]
             conversation = connection.conversation
-            output, buffers = conversation.output, conversation.output.buffers
+            output = conversation.output
+            buffers = output.buffers
             if buffers:
                 try:
                     client = connection.socket
@@ -281,7 +285,8 @@ class ClientLoop:
         client.setblocking(False)
         self._now = self._loop.now_us() / 1e6
         count = len(self._connections) + len(self._acceptor.waiting)
-        was_full, self._is_full = self._is_full, count >= self._limits.max_connections
+        was_full = self._is_full
+        self._is_full = count >= self._limits.max_connections
         if self._is_full:
             if not was_full:
                 _log.warning("too many connections: refusing new ones", extra={"connections": count})
@@ -359,7 +364,8 @@ class ClientLoop:
 
     async def _check_timeouts(self) -> None:
         """End connections that make no progress, until cancelled."""
-        limits, service = self._limits, self.service
+        limits = self._limits
+        service = self.service
         while True:
             await sleep_roughly(limits.check_seconds)
             now = self._now = trio.current_time()

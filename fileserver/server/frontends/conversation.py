@@ -131,7 +131,8 @@ class Conversation(Generic[RequestT]):
 
     def _take_turn(self) -> None:
         """Work until it is necessary to wait, or the budget is used up."""
-        scheduler, account = self._service.scheduler, self.account
+        scheduler = self._service.scheduler
+        account = self.account
         budget = scheduler.budget(account)
         try:
             while not self._in_flight:
@@ -209,9 +210,11 @@ class Conversation(Generic[RequestT]):
 
     def _propose_staging(self, staging: Staging, proposal: Proposal) -> None:
         """Execute the proposal that the staging was opened for, as a group of its own."""
-        self.input.staging, self._in_flight = staging if staging.is_reusable else None, 1
+        self.input.staging = staging if staging.is_reusable else None
+        self._in_flight = 1
         self.tally.changes += 1
-        self.tally.began_us, self.tally.proposals = self._service.scheduler.pass_us, (proposal,)
+        self.tally.began_us = self._service.scheduler.pass_us
+        self.tally.proposals = (proposal,)
         self._service.activity.add_upload(proposal)
         staging.propose(proposal)
 
@@ -304,7 +307,9 @@ class Conversation(Generic[RequestT]):
 
     def _answer_queries(self) -> None:
         """Answer while there is time. The rest stays linearizable, since the store only becomes more recent."""
-        queries, scheduler, replies = self._queries, self._service.scheduler, self._service.replies
+        queries = self._queries
+        scheduler = self._service.scheduler
+        replies = self._service.replies
         while queries and self._long_reply is None and self.output.unsent_bytes <= replies.room_bytes:
             if scheduler.pass_budget <= 0 or self.account.cost >= BUDGET_MAX or self._service.store.is_halfway:
                 return
@@ -389,7 +394,9 @@ class Conversation(Generic[RequestT]):
         self.output.is_closed = True
         self._drop_input()
         self._queries.clear()
-        long_reply, self._long_reply, self._last_reply = self._long_reply, None, None
+        long_reply = self._long_reply
+        self._long_reply = None
+        self._last_reply = None
         if long_reply is not None:
             long_reply.close()
         self._notify()

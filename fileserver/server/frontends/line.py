@@ -197,7 +197,8 @@ class LineConversation(Conversation[Request]):
         return discard if staging is None else staging.add
 
     def _begin_changes(self, first: Proposal, budget: int) -> None:
-        service, requests = self._service, self.input.requests
+        service = self._service
+        requests = self.input.requests
         is_restricted = service.is_restricted or self.input.follows_timeout
         recent_commands = service.recent_commands
         may_be_refused = is_restricted or not recent_commands.isdisjoint(map(type, first.commands))
@@ -220,7 +221,9 @@ class LineConversation(Conversation[Request]):
         service.propose(self, group)
 
     def _begin_reads(self, first: Request, budget: int) -> None:
-        service, requests, queries = self._service, self.input.requests, self._queries
+        service = self._service
+        requests = self.input.requests
+        queries = self._queries
         is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(None)):
             self._reply_at_once(self._refuse(first, error))
@@ -317,7 +320,8 @@ class LineConversation(Conversation[Request]):
 
         S3's deletions, copies and conditional puts are transactions. Alone, each would take a round of replication.
         """
-        service, requests = self._service, self.input.requests
+        service = self._service
+        requests = self.input.requests
         is_restricted = service.is_restricted or self.input.follows_timeout
         group: list[Proposal] = []
         owed: list[bytes] = []
@@ -494,7 +498,8 @@ class LineConversation(Conversation[Request]):
         watch = self._service.watches.add(self, query, self._send_events)
         if not isinstance(watch, Subscription):
             return encode_error(watch)
-        self._watch, self.tally.is_watching = watch, True
+        self._watch = watch
+        self.tally.is_watching = True
         return encode_answer(Watching(watch.last_sent))
 
     def _report_progress(self, watch: Subscription) -> Reply | None:
@@ -550,7 +555,8 @@ class LineConversation(Conversation[Request]):
     def _end_watch(self) -> None:
         if self._watch is not None:
             self._service.watches.remove(self._watch)
-            self._watch, self.tally.is_watching = None, False
+            self._watch = None
+            self.tally.is_watching = False
 
     def _drop_input(self) -> None:
         self._located = None

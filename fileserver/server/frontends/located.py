@@ -32,7 +32,8 @@ class LocatedRange(NamedTuple):
 
     def part(self, query: ReadRange) -> Excerpt | None:
         """Return a part of the range; None if the query asks for anything else."""
-        own, start = self.query, query.start - self.query.start
+        own = self.query
+        start = query.start - self.query.start
         if (query.name, query.version) != (own.name, own.version) or not 0 <= start <= own.length - query.length:
             return None
         return Excerpt(self.whole.file, self.whole.clock_us, slice_of(self.whole.content, start, start + query.length))

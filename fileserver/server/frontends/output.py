@@ -115,7 +115,8 @@ class Output:
         """Remove ``size`` bytes from the start of the buffers."""
         self.unsent_bytes -= size
         if self._awaits_room and self.unsent_bytes <= self._budget.room_bytes:
-            self._awaits_room, self._input_bytes = False, 0
+            self._awaits_room = False
+            self._input_bytes = 0
             self._writer.resume()
         buffers = self.buffers
         if not self.unsent_bytes:
@@ -138,7 +139,9 @@ class Output:
         """Drop everything, and ignore what is being loaded."""
         self._drop_backlog()
         self.buffers.clear()
-        self.unsent_bytes, self._awaits_room, self._is_counted = 0, False, False
+        self.unsent_bytes = 0
+        self._awaits_room = False
+        self._is_counted = False
         if not self.is_lost:
             self._budget.hold(self._writer, 0)
             del self._writer  # A cycle that is frozen (:mod:`fileserver.host.process.collector`) would never be freed.
@@ -148,7 +151,8 @@ class Output:
 
     def wait_for_room(self, input_bytes: int) -> None:
         """Resume the writer when the client has read enough. Until then its further requests take this much memory."""
-        self._awaits_room, self._input_bytes = True, input_bytes
+        self._awaits_room = True
+        self._input_bytes = input_bytes
         self._count()
 
     def hold_listing(self, size_bytes: int) -> bool:
@@ -177,7 +181,8 @@ class Output:
 
     def _refill(self) -> None:
         """Move what the client is about to need from the backlog to the buffers, and begin to load what follows."""
-        backlog, was_empty = self._backlog, not self.buffers
+        backlog = self._backlog
+        was_empty = not self.buffers
         while backlog and not self._is_loading and self.unsent_bytes - self._backlog_bytes < self._budget.room_bytes:
             first = backlog[0]
             place = int(type(first) is _Head)

@@ -58,7 +58,8 @@ class Relays:
         self._node.wake()
 
     async def _reply_to(self, caller: Caller, relay: Relay) -> Reply:
-        is_admin, author = self._service.access.rights(caller).has_all, caller.author or ANONYMOUS
+        is_admin = self._service.access.rights(caller).has_all
+        author = caller.author or ANONYMOUS
         if not (is_admin or relay.request.strip() in _PUBLIC):  # Before parsing, which is charged to nobody.
             return encode_error(self._service.access.deny(caller, "relay"))
         parser = RequestParser()
@@ -85,7 +86,8 @@ class Relays:
         number, request, name, credential, address, *_of_later_releases = question
         has_progressed = trio.Event()
         conversation = LineConversation(self._service, has_progressed.set, address.decode(), max_file_bytes=0)
-        conversation.author, conversation.tally.is_observer = Author(name, int(credential)), True
+        conversation.author = Author(name, int(credential))
+        conversation.tally.is_observer = True
         self._service.scheduler.schedule(conversation.account, partial(conversation.receive, request))
         await has_progressed.wait()
         while not conversation.output.buffers:  # noqa: ASYNC110 - only if the server is too busy to reply in one turn

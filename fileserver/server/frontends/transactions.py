@@ -94,7 +94,8 @@ class Transaction:
     def _add_change(self, request: Proposal, announced_bytes: int) -> Error | None:
         if request.is_transaction:
             return self._refuse("put-object is a transaction itself; use check-some and write in this one")
-        (command,), size = request.commands, request.content_bytes
+        (command,) = request.commands
+        size = request.content_bytes
         if not isinstance(command, TransactionCommand):
             return self._refuse(_NOT_ALLOWED)
         if request.once is not None:
@@ -119,7 +120,8 @@ class Transaction:
         return None
 
     def _add_content(self, more: More, announced_bytes: int) -> Error | None:
-        command, size = self._commands[-1] if self._commands else None, size_of(more.content)
+        command = self._commands[-1] if self._commands else None
+        size = size_of(more.content)
         if not isinstance(command, Write | Cas | Append | Patch | PutPart):
             return self._refuse("more must follow write, cas, append, patch or upload-part")
         is_held = self._staging is None and size_of(command.content) + size + announced_bytes <= PIECE_BYTES

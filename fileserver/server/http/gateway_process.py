@@ -197,7 +197,8 @@ class GatewayProcess:
         except OSError as error:
             return f"can't be started: {error.strerror or error}"
         _log.info("started the web process", extra={"pid": process.pid})
-        self._process, self._is_serving = process, False
+        self._process = process
+        self._is_serving = False
         has_ended = False
         try:
             async with channel, trio.open_nursery() as nursery:
@@ -261,7 +262,8 @@ class GatewayProcess:
         async with trio.open_nursery() as nursery:
             for port, answer in (("http", self._answer_alone), ("s3", _s3_unavailable)):
                 if listeners := [each for each, its_port in self._listeners.items() if its_port == port]:
-                    tls, slots = self._encryption.ports.get(port), self._slots[port]
+                    tls = self._encryption.ports.get(port)
+                    slots = self._slots[port]
                     nursery.start_soon(
                         serve_http, listeners, partial(answer, why), connections, tls, self._limits, slots
                     )
@@ -311,7 +313,9 @@ class GatewayProcess:
 
     def _answer_alone(self, why: str, request: Head) -> Response:
         """Answer a request without the gateway."""
-        method, path, headers = request.method, request.raw_path.decode("latin-1"), request.headers
+        method = request.method
+        path = request.raw_path.decode("latin-1")
+        headers = request.headers
         self._origins.learn(ServerStatus.parse(self._status()))
         refusal = self._origins.refusal(method, path, headers)
         if refusal is not None:

@@ -51,7 +51,8 @@ def _own_certificate(config_file: Path, directory: Path) -> ssl.SSLContext | Non
     prepared = directory / "cluster.json"  # by init or join
     for pid_file in directory.glob("server-*/pid"):
         config = load_config(config_file if config_file.exists() else prepared)
-        tls, files = config.tls_of("http"), config.tls_files("http", int(pid_file.parent.name.removeprefix("server-")))
+        tls = config.tls_of("http")
+        files = config.tls_files("http", int(pid_file.parent.name.removeprefix("server-")))
         if tls is not None and files is not None and tls.client_cert == "required":
             return client_context(files)
     return None

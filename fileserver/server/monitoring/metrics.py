@@ -130,7 +130,8 @@ class Metrics(Collector):
         yield from self._process.collect()
 
     def _raft_metrics(self) -> Iterator[Metric]:
-        raft, submissions = self._node.raft, self._node.submissions
+        raft = self._node.raft
+        submissions = self._node.submissions
         elections = raft.current_term - self._first_term
         yield CounterMetricFamily("quintet_elections", "Elections since this server started.", elections)
         flushes = HistogramMetricFamily("quintet_flush_seconds", "How long it took to write and flush the log.")
@@ -140,14 +141,16 @@ class Metrics(Collector):
         yield _gauge("quintet_pending_bytes", "The size of these batches.", submissions.pending_bytes)
 
     def _peer_metrics(self) -> Iterator[Metric]:
-        peers, connected = self._transport.peers, self._transport.connected
+        peers = self._transport.peers
+        connected = self._transport.connected
         is_connected = {peer: peer in connected for peer in peers}
         yield _per_server("quintet_peer_connected", "1 if this server is connected to the other one.", is_connected)
         meaning = "Messages that wait for the network to the other server."
         yield _per_server("quintet_peer_queued_bytes", meaning, {it: self._transport.queued_bytes(it) for it in peers})
 
     def _client_metrics(self) -> Iterator[Metric]:
-        clients, service = self._clients, self._clients.service
+        clients = self._clients
+        service = clients.service
         yield request_times(self._backend.answer_times)
         failures = {label: service.failures[kind] for kind, label in _FAILURE_LABELS.items()}
         yield labelled(CounterMetricFamily, "quintet_failed_requests", FAILURES_HELP, "outcome", failures)
@@ -166,7 +169,9 @@ class Metrics(Collector):
         yield labelled(_gauge, name, meaning, "port", self._encryption.expires_at)
 
     def _space_metrics(self) -> Iterator[Metric]:
-        snapshot, memory, disk = self._storage.snapshots.latest, self._backend.memory, self._backend.disk
+        snapshot = self._storage.snapshots.latest
+        memory = self._backend.memory
+        disk = self._backend.disk
         for name, what, size_bytes in (
             ("quintet_log_bytes", "The size of the log on disk.", self._storage.log_bytes),
             ("quintet_snapshot_bytes", "The size of the newest snapshot.", snapshot.size_bytes if snapshot else 0),

@@ -53,7 +53,8 @@ def usage_metrics(store: Store, counts: UserCounts, rankings: Rankings, *, with_
         found = rankings.search(kind, names, size)
         return {it.decode("utf-8", "backslashreplace") if with_names else f"#{names.index(it) + 1}": it for it in found}
 
-    quotas, rules = store.table.quotas, store.kept.rules.by_prefix
+    quotas = store.table.quotas
+    rules = store.kept.rules.by_prefix
     yield GaugeMetricFamily("quintet_quotas", "The number of quotas.", len(quotas.by_prefix))
     fullest = largest("quotas", quotas.prefixes, lambda prefix: _fullness(quotas.by_prefix[prefix]))
     yield from _quota_metrics(fullest, quotas.by_prefix)

@@ -75,7 +75,8 @@ class _OwnClock:
         if jump.is_followed and now_us < jump.since_us + PROBATION_US:
             return offset_us  # The old offset stays, in case the clock returns to it.
         if is_confirmed or _agree(offset_us, self._offset_us) or now_us >= jump.since_us + PROBATION_US:
-            self._offset_us, self._jump = offset_us, None
+            self._offset_us = offset_us
+            self._jump = None
         return self._offset_us
 
 
@@ -103,7 +104,8 @@ class ClusterDate:
 
     def read_us(self) -> int:
         """Return the date. If the own wall clock agrees, it is used, since no message has delayed it."""
-        wall_us, date_us = self._wall_us(), self._now_us() + self._offset_us
+        wall_us = self._wall_us()
+        date_us = self._now_us() + self._offset_us
         date_us = wall_us if -TOLERANCE_US <= wall_us - date_us <= TOLERANCE_US and wall_us > 0 else _valid(date_us)
         return DoubtfulDate(date_us) if self._is_guess else date_us
 
@@ -113,7 +115,8 @@ class ClusterDate:
 
     def passed_us(self) -> int:
         """Return a date that has certainly passed, for deleting what is due."""
-        now_us, store = self._now_us(), self._store
+        now_us = self._now_us()
+        store = self._store
         date_us = now_us + self._chosen_us
         if now_us < self._advanced_us + PROBATION_US or not _agree(self._chosen_us, self._certain_us):
             date_us = min(date_us, store.dates.passed_us(self._clock_us()) or store.date_us)
@@ -178,4 +181,5 @@ class ClusterDate:
     def _choose(self, offset_us: int, now_us: int) -> None:
         if offset_us > self._chosen_us + TOLERANCE_US:
             self._advanced_us = now_us
-        self._chosen_us, self.is_known = offset_us, True
+        self._chosen_us = offset_us
+        self.is_known = True

@@ -75,7 +75,8 @@ class Compactor:
     async def run(self) -> None:
         """Look at the files that have changed again and again, until cancelled."""
         while True:
-            pause_us, store = LOOK_US, self._service.store
+            pause_us = LOOK_US
+            store = self._service.store
             # The large files of release 0.2.0 look fragmented until they are sealed.
             is_sealed = store.sealer.next_number and not store.is_migrating
             if is_sealed and self._is_leader() and (names := [*islice(store.table.reshaped, _FILES_AT_ONCE)]):

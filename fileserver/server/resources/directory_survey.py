@@ -58,7 +58,9 @@ class DirectorySurvey:
             await self._is_wanted.wait()
             began_at = trio.current_time()
             if (sizes := await survey(store, directory)) is not None:
-                self._sizes, self._began_at, self._took_seconds = sizes, began_at, trio.current_time() - began_at
+                self._sizes = sizes
+                self._began_at = began_at
+                self._took_seconds = trio.current_time() - began_at
             self._is_wanted = trio.Event()
 
 
@@ -114,7 +116,8 @@ class _BlobOwners:
 
 def _measure(directory: Path, owners: _BlobOwners) -> dict[str, int]:
     """Add up the space of all files. Those that vanish meanwhile or can't be read are left out."""
-    sizes, folders = dict.fromkeys(PARTS, 0), [str(directory)]
+    sizes = dict.fromkeys(PARTS, 0)
+    folders = [str(directory)]
     with suppress(OSError):
         sizes["other"] = directory.stat().st_blocks * _BLOCK_BYTES
     while folders:

@@ -50,7 +50,8 @@ class Eraser:
 
     async def _erase(self) -> None:
         await self._note(self._erased)  # A server that is replaying its log may find that it has done the work before.
-        count, index = self._store.purges.count, self._node.replica.applied_index
+        count = self._store.purges.count
+        index = self._node.replica.applied_index
         if count == self._erased:
             return
         while self._node.raft.persisted_index < index:  # Otherwise purged entries could reach the new file.
@@ -68,7 +69,8 @@ class Eraser:
     async def _snapshot(self) -> int:
         """Make a snapshot, and return how long that took with room on the disk."""
         await self._note(self._erased)  # A new snapshot needs a new entry.
-        index, spent_us = self._node.replica.applied_index, 0
+        index = self._node.replica.applied_index
+        spent_us = 0
         self._node.request_snapshot()
         while (latest := self._node.raft.snapshot) is None or latest.last_included_index < index:
             await self._runtime.sleep(POLL_US)

@@ -94,10 +94,12 @@ class MemoryWatch:
             return
 
         def measure() -> tuple[Memory, float]:
-            memory, files_bytes = free.read(), resident_bytes(store, has_disk=blobs is not None)
+            memory = free.read()
+            files_bytes = resident_bytes(store, has_disk=blobs is not None)
             return memory, self.update(memory, files_bytes, 0 if blobs is None else _leaving_bytes(blobs))
 
-        self._measure, reserves = measure, 0.0
+        self._measure = measure
+        reserves = 0.0
         while True:
             # Reading fails while too many files are open, for example.
             with suppress(OSError):
@@ -132,7 +134,8 @@ class MemoryWatch:
             cached_bytes: what the cache takes, which it can give up.
         """
         reserve_bytes = _reserve_bytes(memory)
-        self.free_bytes, self.reserve_bytes = memory.free_bytes + cached_bytes, reserve_bytes
+        self.free_bytes = memory.free_bytes + cached_bytes
+        self.reserve_bytes = reserve_bytes
         self._most_bytes = max(self._most_bytes, files_bytes)
         is_short = self.free_bytes < reserve_bytes
         if self.free_bytes < TOLERATED_FRACTION * (self._trusted_free_bytes or reserve_bytes):

@@ -48,7 +48,8 @@ class Pruner:
         due = None
         while True:
             await self._sleep(LOOK_US)
-            rules, due = self._store.kept.rules, due or Due(self._store, 0, 0)
+            rules = self._store.kept.rules
+            due = due or Due(self._store, 0, 0)
             has_rules = (rules.by_prefix or rules.lifecycles) and self._store.unfinished_import is None
             if not (has_rules and self._is_leader() and await self._search(due)):
                 due = None
@@ -60,9 +61,12 @@ class Pruner:
 
     async def _search(self, due: Due) -> bool:
         """Remove what is due. Return False if anything may be left, so that the next search has to cover everything."""
-        store, units, is_complete = self._store, due.commands(), True
+        store = self._store
+        units = due.commands()
+        is_complete = True
         while await self._may_search():
-            due.clock_us, due.date_us = self._clock_us(), self._date.passed_us()
+            due.clock_us = self._clock_us()
+            due.date_us = self._date.passed_us()
             if not (found := self._scheduler.take(units)):
                 return is_complete
             for commands in due.entries([*filter(None, found)]):
@@ -76,5 +80,6 @@ class Pruner:
 
 def pruner_for(service: Service, node: Node, runtime: Runtime, date: ClusterDate) -> Pruner:
     """Return the pruner of a server in a cluster."""
-    execute, is_leader = partial(execute_batch, node, runtime), lambda: node.is_up_to_date_leader
+    execute = partial(execute_batch, node, runtime)
+    is_leader = lambda: node.is_up_to_date_leader
     return Pruner(service.store, service.scheduler, execute, runtime.sleep, is_leader, service.clock_us, date)

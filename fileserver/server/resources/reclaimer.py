@@ -105,7 +105,8 @@ class Reclaimer:
 
     async def _forget_small_files(self, last_version: int) -> None:
         """Drop what the last series of deletes has removed, if that frees more than all large content does."""
-        first_version, small_bytes = last_version + 1, 0
+        first_version = last_version + 1
+        small_bytes = 0
         while first_version > self._store.history.first_with_content and self._may_have_deleted(first_version - 1):
             first_version -= 1
             small_bytes += self._store.history.deleted_bytes(first_version)

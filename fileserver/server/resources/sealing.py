@@ -104,11 +104,15 @@ class SealingJob:
     # Sealing
 
     async def _seal_growth(self) -> None:
-        store, grown_bytes, follows_growth = self._store, 0, False
-        seen_bytes, seen_version = store.table.small_bytes, 0
+        store = self._store
+        grown_bytes = 0
+        follows_growth = False
+        seen_bytes = store.table.small_bytes
+        seen_version = 0
         while True:
             grown_bytes += store.table.small_bytes - seen_bytes
-            grown_bytes, seen_bytes = min(max(grown_bytes, 0), store.sealable_bytes), store.table.small_bytes
+            grown_bytes = min(max(grown_bytes, 0), store.sealable_bytes)
+            seen_bytes = store.table.small_bytes
             if store.sealable_bytes < self._least_bytes or not self._may_propose():
                 self._least_bytes = store.sealable_bytes
             follows_growth = follows_growth or grown_bytes > self._burst_bytes
@@ -120,11 +124,13 @@ class SealingJob:
                 for name, size in islice(store.table.sealable.sizes.items(), self._pace * _VERSIONS_AT_ONCE):
                     if 2 * wanted_bytes >= size:
                         due.append((name, ANY_VERSION))
-                        wanted_bytes, grown_bytes = wanted_bytes - size, grown_bytes - size
+                        wanted_bytes = wanted_bytes - size
+                        grown_bytes = grown_bytes - size
             if due:
                 await self._seal(due)
             else:
-                is_busy, seen_version = self._is_active and store.version != seen_version, store.version
+                is_busy = self._is_active and store.version != seen_version
+                seen_version = store.version
                 await self._sleep(LOOK_US if is_busy else IDLE_LOOK_US)
                 follows_growth = follows_growth and store.table.small_bytes > seen_bytes
 
@@ -139,7 +145,8 @@ class SealingJob:
                 await self._seal(self._next_unchanged(last_version))
 
     def _next_unchanged(self, last_version: int) -> list[_Version]:
-        table, due = self._store.table, []
+        table = self._store.table
+        due = []
         for name in [*islice(table.sealable.sizes, _VERSIONS_AT_ONCE)]:
             table.sealable.sizes.move_to_end(name)
             if (file := table.get(name)) and file.version <= last_version:
@@ -153,7 +160,9 @@ class SealingJob:
         await self._sleep(0)
 
     def _next_seals(self, due: Iterable[_Version]) -> list[Seal]:
-        commands, size_bytes, bytes_max = [], 0, self._pace * _BYTES_AT_ONCE
+        commands = []
+        size_bytes = 0
+        bytes_max = self._pace * _BYTES_AT_ONCE
         for name, version in due:
             if holder := holder_of(self._store, name, version):
                 commands.append(Seal(name, holder.version, *self._twin_of(name, holder)))
@@ -199,7 +208,8 @@ class SealingJob:
         """Make some cut extents of a version loose. Return False if that has to be tried again."""
         if self._store.is_halfway:  # A version can have its row already, and still be the current file.
             return False
-        extents, purges = self._next_cut(name, version), self._store.purges.count
+        extents = self._next_cut(name, version)
+        purges = self._store.purges.count
         blocks = {}
         for blob in dict.fromkeys(extent.blob for extent in extents):
             if (pieces := blob.whole().from_memory() or await self._load(blob.whole())) is None:
@@ -215,7 +225,8 @@ class SealingJob:
     def _next_cut(self, name: Name, version: int) -> list[Extent]:
         holder = holder_of(self._store, name, version)
         extents: dict[bytes, Extent] = {}
-        room_bytes, blobs = PIECE_BYTES, set()
+        room_bytes = PIECE_BYTES
+        blobs = set()
         for extent in cut_extents(holder.content)[:_RANGES_AT_ONCE] if holder else ():
             if (key := pack_ranges([extent])) not in extents:
                 blobs.add(extent.blob.id)

@@ -154,7 +154,9 @@ class AccessControl:
 
     def answer_failed_sign_ins(self) -> None:
         """Answer the sign-ins that failed before the last call. Call this once a second, to slow down guessing."""
-        due, self._older_failed_sign_ins, self._failed_sign_ins = self._older_failed_sign_ins, self._failed_sign_ins, []
+        due = self._older_failed_sign_ins
+        self._older_failed_sign_ins = self._failed_sign_ins
+        self._failed_sign_ins = []
         for caller in due:
             guarded(caller, caller.failed, _WRONG_TOKEN)
 
@@ -215,7 +217,8 @@ class AccessControl:
     def audit(self, recipient: Recipient, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Record denied proposals, backups, and the removal of kept versions."""
         for proposal, result in zip(proposals, results, strict=True):
-            author, asked = proposal.author, proposal.commands
+            author = proposal.author
+            asked = proposal.commands
             if isinstance(result.error if isinstance(result, Aborted) else result, Denied):
                 title = "change" if proposal.is_transaction else DECLARATIONS[type(asked[0])].title
                 # A reused request number can get the result of a longer transaction.

@@ -108,7 +108,9 @@ class ChangeBatch:
             encoded = encode_batch(self.proposals, cluster_version, date_us=date_us)
             return with_blobs(self.blobs, encoded) if self.blobs else encoded
         except ValueError:
-            groups, self._groups, self.proposals = self._groups, [], []
+            groups = self._groups
+            self._groups = []
+            self.proposals = []
         for recipient, proposals in groups:
             try:
                 encode_batch(proposals, cluster_version)
@@ -133,7 +135,8 @@ class ChangeBatch:
         self._observe(self, results)
         end = 0
         for recipient, proposals in self._groups:
-            start, end = end, end + len(proposals)
+            start = end
+            end = end + len(proposals)
             try:
                 recipient.applied(proposals, results[start:end])
             except Exception as error:  # noqa: BLE001 - like `guarded`, which would cost a call for each request
@@ -145,15 +148,18 @@ class ChangeBatch:
         With ``memory_full``, the clients that wait for memory get that error instead.
         """
         self._observe(self, results)
-        batches, end = [], 0
+        batches = []
+        end = 0
         for recipient, proposals in self._groups:
-            start, end = end, end + len(proposals)
+            start = end
+            end = end + len(proposals)
             own = results[start:end]
             if not (rest := proposals[len(own) :]):
                 guarded(recipient, recipient.applied, proposals, own)
                 continue
             batch = ChangeBatch(self._observe)
-            commands, content_bytes = sum(len(it.commands) for it in rest), sum(it.content_bytes for it in rest)
+            commands = sum(len(it.commands) for it in rest)
+            content_bytes = sum(it.content_bytes for it in rest)
             batch.add(_continued(recipient, proposals, own), rest, commands, content_bytes)
             batch.blobs = self.blobs
             if memory_full is not None and any(map(may_copy, rest)):

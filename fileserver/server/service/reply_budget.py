@@ -64,7 +64,8 @@ class ReplyBudget:
 
     def shed(self, *, is_tick: bool = False) -> None:
         """Disconnect clients until the others take little enough: the silent ones first, and among them the largest."""
-        (budget_bytes, bytes_max), count = self._limits(), 0
+        budget_bytes, bytes_max = self._limits()
+        count = 0
         if self._used_bytes > budget_bytes:
             largest, *others = sorted(self._sizes, key=self._sizes.__getitem__, reverse=True)
             for holder in sorted(others, key=self.reading.__contains__):

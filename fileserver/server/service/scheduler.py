@@ -221,7 +221,8 @@ class Scheduler:
     def run(self) -> None:
         """Take the scheduled turns in order, as far as the budget of this pass allows."""
         ready, self._ready = self._ready, {}
-        turns, until_us = iter(ready.items()), self.work_us() + PASS_BUDGET
+        turns = iter(ready.items())
+        until_us = self.work_us() + PASS_BUDGET
         for turn, _ in turns:
             turn()
             if self.pass_budget <= 0 or self.work_us() >= until_us:

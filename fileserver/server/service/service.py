@@ -173,10 +173,12 @@ class Service:
             if not activity.until_sample:
                 activity.sample(self._changes.proposals, self._reads.callers)
         if self._changes.proposals:
-            changes, self._changes = self._changes, self._new_batch()
+            changes = self._changes
+            self._changes = self._new_batch()
             self._backend.submit(changes)
         if self._reads.callers:
-            reads, self._reads = self._reads, QueryBatch(Barrier.READ, self._observe_barrier)
+            reads = self._reads
+            self._reads = QueryBatch(Barrier.READ, self._observe_barrier)
             self._backend.synchronize(reads)
         if self._other_queries:
             others, self._other_queries = self._other_queries, {}
@@ -233,7 +235,8 @@ class Service:
 
     def cost_of(self, proposal: Proposal) -> int:
         """Return what a proposal costs in a group. One that needs a staging or may be slow exceeds every budget."""
-        size, cost = proposal.content_bytes, CHANGE_COST
+        size = proposal.content_bytes
+        cost = CHANGE_COST
         if size > PIECE_BYTES:
             return BUDGET_MAX + 1
         for each in proposal.commands:
@@ -260,7 +263,12 @@ class Service:
 
     def propose(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
         """Execute proposals in order. One whose content is larger than `PIECE_BYTES` must be the only one."""
-        author, size, commands, metadata_bytes, work, is_slow = caller.author, 0, 0, 0, 0, False
+        author = caller.author
+        size = 0
+        commands = 0
+        metadata_bytes = 0
+        work = 0
+        is_slow = False
         for proposal in proposals:
             proposal.author = author
             if caller.keeps_access:
@@ -316,8 +324,10 @@ class Service:
 
     def run_unit(self, caller: Caller, request: object, unit: Callable[..., _T], *arguments: object) -> _T:
         """Do a small part of a request, and charge the caller for the time that it takes."""
-        scheduler, account = self.scheduler, caller.account
-        cost, began_us = account.cost, scheduler.work_us()
+        scheduler = self.scheduler
+        account = caller.account
+        cost = account.cost
+        began_us = scheduler.work_us()
         result = unit(*arguments)
         spent_us = scheduler.work_us() - began_us
         scheduler.charge(account, spent_us, account.cost - cost)

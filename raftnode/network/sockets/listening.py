@@ -65,7 +65,8 @@ def open_sockets(host: str, port: int, *, backlog: int | None) -> list[socket.so
 
 def overlap(one: SocketAddress, other: SocketAddress) -> bool:
     """Return whether two sockets can't listen on both: the same port of the same host, or of all interfaces."""
-    (host, port, *rest), (other_host, other_port, *other_rest) = one, other
+    host, port, *rest = one
+    other_host, other_port, *other_rest = other
     is_any = not _ALL_INTERFACES.isdisjoint({host, other_host})
     return port == other_port and len(rest) == len(other_rest) and (host == other_host or is_any)
 

@@ -116,7 +116,8 @@ def _as_file(text: str) -> Iterator[str]:
 
 def _unusable(contents: TlsContents, error: ssl.SSLError) -> CertificateError:
     """Find out which of two files OpenSSL's error is about: for most mistakes it only says "PEM lib"."""
-    cert, key = contents.files.cert, contents.files.key or contents.files.cert
+    cert = contents.files.cert
+    key = contents.files.key or contents.files.cert
     if error.reason in _MISMATCHES:
         return CertificateError("key", f"{key} isn't the key of the certificate in {cert}, which must come first there")
     if error.reason in _WEAKNESSES:
@@ -182,7 +183,8 @@ class RenewedContext(ReplaceableContext):
         """
         if (stamp := self._files.stamp()) != self._stamp:
             with suppress(CertificateError, OSError):
-                self.current, self._stamp = self._make(self._files), stamp
+                self.current = self._make(self._files)
+                self._stamp = stamp
 
 
 class AlertingObject(ssl.SSLObject):

@@ -64,7 +64,9 @@ def _first(der: bytes) -> bytes:
 def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the tag and the value of each element in a series of DER elements."""
     while len(der) > 1:
-        tag, size, start = der[0], der[1], 2
+        tag = der[0]
+        size = der[1]
+        start = 2
         if size & 0x80:
             start += size & 0x7F
             size = int.from_bytes(der[2:start])

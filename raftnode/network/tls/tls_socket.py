@@ -88,7 +88,8 @@ class TlsSocket:
         """
         if self._is_shut:  # The caller only waits for the end.
             return self._socket.recv(size)
-        incoming, received = self._incoming, b""
+        incoming = self._incoming
+        received = b""
         # The first request can arrive together with the end of the handshake.
         if not incoming.pending and not (received := self._socket.recv(size)):
             incoming.write_eof()
@@ -195,7 +196,8 @@ async def shake_hands(
         OSError: the other side isn't accepted, doesn't accept this one, or has gone.
         trio.TooSlowError: it has taken too long.
     """
-    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    incoming = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
     tls = context.wrap_bio(incoming, outgoing, server_side=host is None, server_hostname=host and certified_name(host))
     is_complete = False
     needs_input = host is None

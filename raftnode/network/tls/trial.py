@@ -58,7 +58,8 @@ def try_certificate(contents: TlsContents, host: str | None) -> Trial:
 
     Each handshake verifies one more thing than the first, so a failure has one cause.
     """
-    cert, ca = contents.files.cert, contents.files.ca
+    cert = contents.files.cert
+    ca = contents.files.ca
     server = server_context(contents)
     pinning = _verifier(contents.cert)
     try:
@@ -116,7 +117,8 @@ def _verifier(pem: str) -> ssl.SSLContext:
 
 def _handshake(client: ssl.SSLContext, server: ssl.SSLContext, host: str | None = None) -> dict[str, Any]:
     """Connect two contexts, and return the server's certificate. Raises the SSLError of the side that objects."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     connecting = client.wrap_bio(to_client, to_server, server_hostname=host and certified_name(host))
     accepting = server.wrap_bio(to_server, to_client, server_side=True)
     for side in (connecting, accepting) * _ROUND_TRIPS_MAX:
@@ -134,7 +136,8 @@ def _why(error: ssl.SSLError, usage: str = "") -> str:
 
 
 def _untrusted(contents: TlsContents, error: ssl.SSLError) -> CertificateError:
-    cert, ca = contents.files.cert, contents.files.ca
+    cert = contents.files.cert
+    ca = contents.files.ca
     if getattr(error, "verify_code", None) in {*UNTRUSTED, _BAD_SIGNATURE}:
         advice = "add that authority, or append the intermediate ones to the certificate"
         return CertificateError("ca", f"{ca} has no authority that has signed {cert}: {advice}")

@@ -88,7 +88,9 @@ class Membership:
         if present.is_settled or not self._is_committed:
             return
         if not present.outgoing:
-            joining, running, joint = present.wanted - present.voters, self._running, present.joint()
+            joining = present.wanted - present.voters
+            running = self._running
+            joint = present.joint()
             if joining <= running and joint.is_quorum(running) and all(map(self._replication.is_close, joining)):
                 self._append(joint)
         elif self._raft.server_id in present.voters:

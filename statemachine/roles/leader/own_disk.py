@@ -29,7 +29,9 @@ class OwnDisk:
         raft = self._raft
         saved_index = raft.disk.persisted_index
         if saved_index != self._saved_index or saved_index == raft.log.last_index:
-            self._saved_index, self._since_us, self._probe_index = saved_index, raft.now_us, 0
+            self._saved_index = saved_index
+            self._since_us = raft.now_us
+            self._probe_index = 0
         is_late = raft.now_us - self._since_us >= raft.options.election_timeout_us_max
         if not is_late or self._probe_index:
             return False

@@ -82,7 +82,8 @@ class Replication:
             return
         raft = self._raft
         assert raft.disk.hard_state_is_saved, "nobody leads a term that isn't on disk"
-        contact, heartbeat = self._contact_due, self._heartbeat_due
+        contact = self._contact_due
+        heartbeat = self._heartbeat_due
         self.is_due = self._contact_due = self._heartbeat_due = False
         serves_all = heartbeat or self._withheld_bytes >= raft.options.withheld_bytes_max
         if serves_all:
@@ -109,7 +110,8 @@ class Replication:
         "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries starting at nextIndex"
         (Figure 3.1).
         """
-        raft, log = self._raft, self._raft.log
+        raft = self._raft
+        log = raft.log
         if progress.next_index <= log.base_index and progress.state is not SNAPSHOT:
             assert raft.snapshot is not None, "a log is only compacted after a snapshot"
             progress.send_snapshot(raft.snapshot)
@@ -161,7 +163,8 @@ class Replication:
     def _append_entries(self, previous: int, *, with_entries: bool = False) -> AppendEntries:
         message = self._built.get((previous, with_entries))
         if message is None:
-            term, entries = 0, tuple[bytes, ...]()
+            term = 0
+            entries: tuple[bytes, ...] = ()
             if with_entries:
                 term, entries = self._raft.log.stretch_from(previous + 1, self._raft.options.append_bytes_max)
             message = self._built[previous, with_entries] = self._message(previous, term, entries)
@@ -194,7 +197,8 @@ class Replication:
 
     def entries_read(self, event: EntriesRead) -> None:
         """Send entries that were read, if the follower still needs them."""
-        progress, log = self.progress.get(event.to), self._raft.log
+        progress = self.progress.get(event.to)
+        log = self._raft.log
         if (
             progress is None
             or progress.state is not REPLICATE
@@ -215,7 +219,8 @@ class Replication:
 
     def _send_chunks(self, server: ServerId, progress: Progress) -> None:
         """Send the next chunks of a snapshot, unless enough are in flight (Figure 5.3)."""
-        raft, snapshot = self._raft, progress.snapshot
+        raft = self._raft
+        snapshot = progress.snapshot
         assert snapshot is not None, "one is being sent"
         is_useless = snapshot.last_included_index < raft.log.base_index
         if (is_useless or progress.snapshot_sent == 0) and raft.snapshot is not None:
@@ -227,7 +232,8 @@ class Replication:
             self._send_chunk(server, progress, snapshot)
 
     def _send_chunk(self, server: ServerId, progress: Progress, snapshot: SnapshotMeta) -> None:
-        raft, offset = self._raft, progress.snapshot_sent
+        raft = self._raft
+        offset = progress.snapshot_sent
         length = min(raft.options.snapshot_chunk_bytes, snapshot.size - offset)
         header = InstallSnapshot(
             term=raft.current_term,
@@ -341,7 +347,8 @@ class Replication:
     def choose_prompt(self) -> None:
         """Decide whom to serve at once until the next heartbeat: everyone if changes aren't committed in time."""
         raft = self._raft
-        heartbeat_index, self._heartbeat_index = self._heartbeat_index, raft.log.last_index
+        heartbeat_index = self._heartbeat_index
+        self._heartbeat_index = raft.log.last_index
         if not raft.options.majority_first:
             return
         if raft.commit_index < heartbeat_index or raft.configuration.outgoing:

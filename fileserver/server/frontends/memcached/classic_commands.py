@@ -149,7 +149,8 @@ def _value(key: bytes, with_cas: bool, file: File) -> replies.Reply:
 
 
 def _get_and_touch(with_cas: bool, words: Words, now: float) -> Call:
-    exptime, keys = seconds_to_live(words[1], now), words[2:]
+    exptime = seconds_to_live(words[1], now)
+    keys = words[2:]
     if not keys:
         return Immediate(END)
     if len(keys) > KEYS_AT_ONCE:

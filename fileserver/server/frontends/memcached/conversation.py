@@ -79,7 +79,8 @@ class MemcachedConversation(Conversation[Call]):
 
     def _begin_group(self, budget: int) -> None:
         call = self.input.requests.pop(0)
-        is_counted, self._next_step = call is not self._next_step, None
+        is_counted = call is not self._next_step
+        self._next_step = None
         if isinstance(call, Immediate):
             self.tally.others += call is not _END_OF_STEPS
             self._reply_immediately(call)
@@ -123,7 +124,9 @@ class MemcachedConversation(Conversation[Call]):
         (self._close_after if call.is_last else self._reply_at_once)(call.reply)
 
     def _begin_changes(self, first: ChangeCall, budget: int, *, is_counted: bool) -> None:
-        service, calls, proposals = self._service, self.input.requests, [*first.proposals]
+        service = self._service
+        calls = self.input.requests
+        proposals = [*first.proposals]
         # Unlike the line protocol, memcached uses none of the service's `recent_commands`.
         is_restricted = service.is_restricted or self.input.follows_timeout
         if type(proposals[0].commands[0]) is Flush and not self._allow_flush:
@@ -145,12 +148,15 @@ class MemcachedConversation(Conversation[Call]):
                 group.append(each)
                 proposals += each.proposals
             del calls[: len(group) - 1]
-        self._changes, self._in_flight = group, len(group)
+        self._changes = group
+        self._in_flight = len(group)
         service.propose(self, proposals)
 
     def _begin_queries(self, first: Lookup | Statistics | ChangeCall, budget: int, *, is_counted: bool) -> None:
         """Wait for the read barrier. A change does so to find out whether it is a sign-in."""
-        service, calls, queries = self._service, self.input.requests, self._queries
+        service = self._service
+        calls = self.input.requests
+        queries = self._queries
         is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(None, is_counted=is_counted)):
             self._reject(first, self._refuse(first, error))

@@ -129,7 +129,8 @@ def _store(line: MetaLine, max_file_bytes: int) -> Callable[[Content], ChangeCal
     if "C" in line.flags and mode is not storing.ADD:
         replacing = storing.replace_version(line.version)
         mode = replacing if mode in (storing.SET, storing.REPLACE) else mode._replace(version=line.version)
-    flags, exptime = line.numbers.get("F", 0), line.numbers.get("T", 0)
+    flags = line.numbers.get("F", 0)
+    exptime = line.numbers.get("T", 0)
     return lambda content: _storing(line, mode, exptime, flags, content, max_file_bytes)
 
 
@@ -177,7 +178,8 @@ def _storing(
 
 def _delete(line: MetaLine) -> Step:
     """Delete the file; with I, mark it as stale instead, which gives it a new version."""
-    version, exptime = line.version, line.numbers.get("T", KEEP_EXPTIME)
+    version = line.version
+    exptime = line.numbers.get("T", KEEP_EXPTIME)
     invalidates = "I" in line.flags
 
     def reply(outcome: Outcome, _: int) -> Reply | Step:
@@ -200,7 +202,8 @@ def _delete(line: MetaLine) -> Step:
 def _count(line: MetaLine) -> Step:
     """Add to a number, or create it if N says so."""
     sign = _SIGNS[line.flags.get("M", b"I")]
-    difference, initial = line.numbers.get("D", 1), line.numbers.get("J", 0)
+    difference = line.numbers.get("D", 1)
+    initial = line.numbers.get("J", 0)
     exptime = line.numbers.get("T", KEEP_EXPTIME)
 
     def created(version: int) -> Reply:

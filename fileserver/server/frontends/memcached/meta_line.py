@@ -106,7 +106,8 @@ class MetaLine:
         return self._reply_with(b"HD", File(version, 0, size_of(content), content), seconds, marks)
 
     def _reply_with(self, code: bytes, found: File, seconds: int, marks: bytes) -> Reply:
-        size, flags = found.size, flags_of(found.attributes) & CLIENT_FLAGS
+        size = found.size
+        flags = flags_of(found.attributes) & CLIENT_FLAGS
         # Reads aren't tracked, so h and l are constant.
         values = {"c": found.version, "f": flags, "h": 1, "l": 0, "s": size, "t": seconds}
         if "v" in self.flags and "v" in self.returned:

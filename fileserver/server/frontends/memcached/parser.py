@@ -115,7 +115,8 @@ class MemcachedParser(InputBuffer):
         return make_set(name, data[start:end])
 
     def _next_line(self) -> Call | None:
-        data, start = self._data, self._position
+        data = self._data
+        start = self._position
         if not self._long_line and data[start] in _OTHER_PROTOCOLS:
             self.close()
             return _OTHER_PROTOCOLS[data[start]]
@@ -185,7 +186,8 @@ class MemcachedParser(InputBuffer):
 
     def _skip_value(self, refusal: Immediate) -> Immediate:
         """Refuse a request without waiting for its value."""
-        self._finish, self._is_discarding = _skip, True
+        self._finish = _skip
+        self._is_discarding = True
         return refusal
 
     def _continue_value(self, finish: Callable[[Content], Call]) -> Call | None:

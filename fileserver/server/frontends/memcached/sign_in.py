@@ -59,9 +59,12 @@ def may_be_sign_in(service: Service, caller: Caller, change: ChangeCall) -> bool
 
 def classify(service: Service, caller: Caller, change: ChangeCall) -> Verdict:
     """Decide what to do with a change. The store must be up to date."""
-    users, access, value = service.store.users, service.access, change.value or b""
+    users = service.store.users
+    access = service.access
+    value = change.value or b""
     credentials = credentials_in(service, value)
-    user, token = credentials.name, credentials.token
+    user = credentials.name
+    token = credentials.token
     is_valid = access.is_operator_token(token) if user == OPERATOR else bool(users.sign_in(user, token))
     if is_valid:
         return Verdict.SIGN_IN if change.is_set else Verdict.REFUSE

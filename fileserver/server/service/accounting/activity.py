@@ -145,7 +145,9 @@ class Activity:
         seconds.append(self._new_second())
         while seconds[0].began_us < seconds[-1].began_us - WINDOW_US:
             seconds.popleft()
-        self._sampled, self.until_sample, self._weight = 0, 1, 1
+        self._sampled = 0
+        self.until_sample = 1
+        self._weight = 1
         self._holders = {lease: who for lease, who in self._holders.items() if lease in self._store.locks.leases}
 
     def _new_second(self) -> _Second:
@@ -153,7 +155,9 @@ class Activity:
 
     def who(self, caller: Caller) -> Who:
         """Return the client that a connection belongs to."""
-        user, author, protocol = self._access.user_of(caller), caller.author, caller.tally.protocol
+        user = self._access.user_of(caller)
+        author = caller.author
+        protocol = caller.tally.protocol
         name = b"" if user or author is None or protocol == RELAYED else author.name
         return Who(_text(user), _text(name), caller.address, protocol)
 
@@ -178,7 +182,8 @@ class Activity:
         for began_us, table in tables:
             span_seconds = max((now_us - began_us) / MICROSECONDS, 1)
             for key, row in table.rows.items():
-                seconds, sums = spans.setdefault(key, span_seconds), rates.setdefault(key, [0.0] * len(row))
+                seconds = spans.setdefault(key, span_seconds)
+                sums = rates.setdefault(key, [0.0] * len(row))
                 for at, number in enumerate(row):
                     sums[at] += number / seconds
         return rates
@@ -221,7 +226,8 @@ class Activity:
                         yield identity, word, held
 
         for identity, word, held in islice(chain(claims(is_wanted=True), claims(is_wanted=False)), LOCKS_MAX):
-            lease, modes = table.leases[word], {span.mode for span in held.spans}
+            lease = table.leases[word]
+            modes = {span.mode for span in held.spans}
             yield {
                 "path": _text(self._store.table.name_of(identity) or held.name),
                 **self._holders.get(word, Who(_text(lease.user), "", "", MOUNT))._asdict(),

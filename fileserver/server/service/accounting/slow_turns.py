@@ -55,4 +55,5 @@ class SlowTurns:
             self.count += 1
             _log.warning("slow turn", extra={"seconds": round(spent_us / 1e6, 3), **self._suspect})
         self._began_us = self._applied_us = now_us
-        self._suspect, self._suspect_us = {}, SUSPECT_US
+        self._suspect = {}
+        self._suspect_us = SUSPECT_US

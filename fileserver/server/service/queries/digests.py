@@ -42,7 +42,8 @@ class Digester:
         return described
 
     def _digests(self, file: File, load: Load) -> Generator[FilePage | None, None, bytes | None]:
-        digests, work = [], 0.0
+        digests = []
+        work = 0.0
         for block in _blocks(file.content):
             parts = [digest_of(it) if isinstance(it, bytes) else (*it.blob.id, it.start, it.end) for it in block]
             if file.size <= TINY_BYTES_MAX or (digest := self._known.get(key := digest_of(b"%a" % parts))) is None:
@@ -72,9 +73,11 @@ def _blocks(content: Content) -> Iterator[list[Piece]]:
         start = 0
         while start < len(piece):
             block.append(part := piece[start : start + room])
-            start, room = start + len(part), room - len(part)
+            start = start + len(part)
+            room = room - len(part)
             if not room:
                 yield block
-                block, room = [], BLOCK_BYTES
+                block = []
+                room = BLOCK_BYTES
     if block:
         yield block

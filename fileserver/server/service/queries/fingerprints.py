@@ -30,12 +30,15 @@ _EXTENT_BYTES: Final = 1024
 
 def fingerprints_of(files: Sequence[tuple[Name, File]], store: Store) -> Generator[FilePage, None, dict[Name, bytes]]:
     """Return the fingerprint of each file, and yield an empty page after each step."""
-    found, work = {}, 0
+    found = {}
+    work = 0
     for name, file in files:
         # The row of a current version has neither date nor identity, but may have the same content as its file.
         dated = file if file.modified_us else store.lookup(name.partition(SEPARATOR)[0]) or file
         # Loose bytes have a hash of their own, so that they can't pose as the description of an extent.
-        layout, loose, loose_bytes = sha256(b"%d %d;" % (dated.identity, dated.modified_us)), sha256(), 0
+        layout = sha256(b"%d %d;" % (dated.identity, dated.modified_us))
+        loose = sha256()
+        loose_bytes = 0
         for piece in pieces_of(file.content):
             if isinstance(piece, bytes):
                 loose.update(piece)
@@ -77,7 +80,8 @@ class KnownContent:
             sent = file._replace(size=0, content=b"") if fingerprints[name] in self else file
             if group and size + sent.size > bytes_max:
                 yield group
-                group, size = [], 0
+                group = []
+                size = 0
             group.append((name, sent))
             size += sent.size
         yield group

@@ -58,7 +58,8 @@ class KeptStreams:
 
     def _pages(self, steps: Iterator[Version | None], limit: int | None) -> Generator[VersionPage, None, int]:
         """Yield versions up to a limit, and return their number."""
-        count, limit = 0, VERSION_MAX if limit is None else limit
+        count = 0
+        limit = VERSION_MAX if limit is None else limit
         while count < limit and (some := self._scheduler.take(steps, min(_STEPS, limit - count + 1))):
             versions = [self._dated(each) for each in some if each is not None][: limit - count]
             count += len(versions)
@@ -75,7 +76,8 @@ class KeptStreams:
 
     def files(self, query: ListFiles, when: int | Partly) -> Pages:
         """List files as they were at a version."""
-        store, past = self._store, Past(self._store)
+        store = self._store
+        past = Past(self._store)
         at = when.when if isinstance(when, Partly) else when
         if error := past.nonexistent(at):
             return error
@@ -97,8 +99,10 @@ class KeptStreams:
 
     def instant(self, query: FindInstant) -> Pages:
         """Find the last change up to a version or a date."""
-        store, past = self._store, Past(self._store)
-        when, is_date = query.when.when if isinstance(query.when, Partly) else query.when, query.is_date
+        store = self._store
+        past = Past(self._store)
+        when = query.when.when if isinstance(query.when, Partly) else query.when
+        is_date = query.is_date
         if not is_date and (error := past.nonexistent(when)):
             return error
         if isinstance(query.when, Partly) and query.is_prefix:
@@ -139,7 +143,8 @@ class KeptStreams:
 
     def rules(self) -> Pages:
         """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""
-        table, prefixes = self._store.kept.rules, self._prefixes
+        table = self._store.kept.rules
+        prefixes = self._prefixes
         found = chain.from_iterable(chain(table.covering(each), table.within(each)) for each in prefixes)
         rules = map(self._with_usage, sorted({rule.prefix: rule for rule in found}.values()))
         lifecycles = sorted(each for each in table.lifecycles.items() if self._may_see(each[0]))

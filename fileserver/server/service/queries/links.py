@@ -43,11 +43,13 @@ class LinkSigner:
         if (user := store.users.by_name.get(client)) is not None and client != ANYONE:
             if not user.key:
                 return Invalid(Reason.NO_KEY, (client.decode(),) * 2)
-            name, secret = client, user.key
+            name = client
+            secret = user.key
         elif client == OPERATOR and not self._is_open(query.name):
             return Invalid(Reason.OPERATOR_HAS_NO_KEY)
         else:
-            name, secret = ANYONE, SECRET_OF_ANYONE
+            name = ANYONE
+            secret = SECRET_OF_ANYONE
         return Link(link_to(query.name, file.attributes, endpoint, name, secret, time.time(), query.seconds))
 
     def _is_open(self, name: Name) -> bool:

@@ -174,7 +174,8 @@ class Reader:
         found = self.read(caller, query.name, query.version, "read", with_content=False)
         if not isinstance(found, Contents):
             return found
-        file, content = self._dated(query.name, found.file), found.file.content
+        file = self._dated(query.name, found.file)
+        content = found.file.content
         if query.start or query.length < file.size or not content:
             content = self._past.range_of(query.name, found.file, query.start, query.start + query.length)
         return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity, query.with_flags)
@@ -192,7 +193,8 @@ class Reader:
         return self._describe(caller, name, None)
 
     def _list_locks(self, caller: Caller, query: queries.ListLocks) -> answers.Locks | Error:
-        store, readable = self._store, self._access.rights(caller).read
+        store = self._store
+        readable = self._access.rights(caller).read
         if not readable:
             return self._access.deny(caller, "locks")
         user = self._access.user_of(caller) if store.users.by_name else b""
@@ -232,7 +234,8 @@ class Reader:
             for name in names:
                 if not (name.startswith(readable) or self._access.may_use_public(caller, GET, name)):
                     return self._access.deny(caller, "read", name)
-        files, clock_us = [*map(store.lookup, names)], self._backend.clock_us()
+        files = [*map(store.lookup, names)]
+        clock_us = self._backend.clock_us()
         due = [file.deadline_us for file in files if file is not None and 0 < file.deadline_us <= clock_us]
         if not due:
             return Files(files, clock_us)
@@ -304,8 +307,11 @@ class Reader:
 
     def list_users(self, caller: Caller, query: queries.UserQuery) -> Iterator[answers.Users | answers.Status | Error]:
         """Yield the users page by page, as they were at the first one."""
-        rights, own_name, table = self._access.rights(caller), self._access.user_of(caller), self._store.users
-        users, is_denied = [*map(table.by_name.__getitem__, table.names)], bool(table.by_name)
+        rights = self._access.rights(caller)
+        own_name = self._access.user_of(caller)
+        table = self._store.users
+        users = [*map(table.by_name.__getitem__, table.names)]
+        is_denied = bool(table.by_name)
         for start in range(0, len(users), _PAGE_USERS):
             page = users[start : start + _PAGE_USERS]
             page = [user for user in page if user.name == own_name or rights.cover(user.permissions)]
@@ -352,7 +358,8 @@ class Reader:
         return self._store.buckets.settings_of(query.name)
 
     def _may_write(self, caller: Caller, query: queries.MayWrite) -> answers.Done | Error:
-        name, writable = query.name, self._access.rights(caller).write
+        name = query.name
+        writable = self._access.rights(caller).write
         is_allowed = name.startswith(writable) or (query.is_prefix and any(each.startswith(name) for each in writable))
         return DONE if is_allowed else self._access.deny(caller, "change", name)
 

@@ -189,7 +189,8 @@ class Streams:
 
     def _queued(self, caller: Caller, begin: Callable[[], Pages]) -> Pages:
         """Produce a listing once it has a place. A short one needs none, since it ends within one turn."""
-        queue, pages = self._queue, list[StreamItem | None]()
+        queue = self._queue
+        pages: list[StreamItem | None] = []
         if len(queue) >= COLLECTED_MAX:
             with closing(begin()) as trial:
                 try:
@@ -216,7 +217,8 @@ class Streams:
         start = b"" if query.start == query.prefix else query.start
         cost = ITEM_COST * (_DETAILS_COST if query.with_details else 1)
         items = PAGE_ITEMS // _DETAILS_COST if query.with_details else PAGE_ITEMS
-        readable, public_view = self._access.rights(caller).read, self._store.buckets.public_view
+        readable = self._access.rights(caller).read
+        public_view = self._store.buckets.public_view
         is_public = not all(is_within(each, readable) for each in prefixes)
         with closing(self._store.table.view_by_path(prefixes, start)) as view:
             read = partial(view.next_entries, prefix=query.prefix) if query.with_folders else view.next_slice
@@ -241,10 +243,12 @@ class Streams:
             if size >= PAGE_BYTES or count == len(whole.files):
                 caller.account.cost += size // _METADATA_BYTES_PER_COST
                 yield FilePage(page, whole.clock_us)
-                page, size = [], 0
+                page = []
+                size = 0
 
     def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> Pages:
-        store, clock_us = self._store, self._backend.clock_us()
+        store = self._store
+        clock_us = self._backend.clock_us()
         oldest = store.history.first_version
         if 0 < query.first < oldest:
             return Gone(oldest)
@@ -263,7 +267,8 @@ class Streams:
         if [*self._dumps.values()].count(query.with_settings) >= DUMPS_MAX:
             yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
             return
-        store, clock_us = self._store, self._backend.clock_us()
+        store = self._store
+        clock_us = self._backend.clock_us()
         users = store.users.by_name if query.with_settings else {}
         settings = ClusterSettings.of(users, store.quotas, clock_us, with_keys=query.with_keys)
         if query.with_settings:  # The client gets everything, and may never say that its backup is complete.
@@ -274,10 +279,12 @@ class Streams:
         else:
             settings = attrs.evolve(settings, dates={})  # Clients that don't ask for kept versions know no ``rows``.
         index = store.kept.index if query.with_kept else RowIndex()
-        view, kept = store.view(prefixes), DumpView(index, clock_us, with_origins=query.with_origins)
+        view = store.view(prefixes)
+        kept = DumpView(index, clock_us, with_origins=query.with_origins)
         self._dumps[view] = query.with_settings
         try:
-            version, count = store.version, sum(map(store.count, prefixes)) + settings.rows
+            version = store.version
+            count = sum(map(store.count, prefixes)) + settings.rows
             text = (yield from _joined(caller, settings.lines())) if query.with_settings else b""
             yield DumpHead(version, count, text, query.with_origins)
             known = None if query.known is None else KnownContent(query.known)

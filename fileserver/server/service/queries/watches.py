@@ -187,7 +187,8 @@ class Watches:
             return amendments
         events: list[Event] = []
         commits: list[int] = []
-        size, purged = 0, self._store.history.purged or self._store.purges.pending
+        size = 0
+        purged = self._store.history.purged or self._store.purges.pending
         if not watch.has_everything:
             candidates = self._candidates(watch)
             if watch.next_version < self._oldest(watch.with_content):
@@ -252,7 +253,8 @@ class Watches:
 
     def _candidates(self, watch: Subscription) -> Iterator[Event]:
         """Move a watch to the next event that may be of interest, and return some events from there on."""
-        changes, topic = self._store.history.changes, watch.topic
+        changes = self._store.history.changes
+        topic = watch.topic
         if watch.next_version < topic.since:
             self._scheduler.spend(PAGE_ITEMS)
             return changes(watch.next_version, min(watch.next_version + PAGE_ITEMS, topic.since))
@@ -286,7 +288,8 @@ class Watches:
         count = min(INDEXED_AT_ONCE, _LOOKUPS_AT_ONCE // len(self._lengths) + 1)
         end = min(self._indexed_version + count, store.version) + 1
         for event in store.history.changes(self._indexed_version + 1, end):
-            name, version = event.name, event.version
+            name = event.name
+            version = event.version
             for length in self._lengths:
                 topic = self._topics.get(name[:length]) if length <= len(name) else None
                 if topic is not None:

@@ -79,7 +79,8 @@ class PieceQueue:
             self.end_content()
             self.sizes.append(0)
             emptied = without_content(command)
-            self._command, self._announced_size = emptied if isinstance(emptied, FileCommand) else None, 0
+            self._command = emptied if isinstance(emptied, FileCommand) else None
+            self._announced_size = 0
             for piece in loaded_pieces(content_in(command)):
                 self.add(piece)
         self._announced_size = self.sizes[-1] + announced_bytes
@@ -106,11 +107,15 @@ class PieceQueue:
     def clear(self) -> None:
         """Drop all content."""
         self.pieces.clear()
-        self._chunks, self._chunks_bytes = [], 0
+        self._chunks = []
+        self._chunks_bytes = 0
 
     def _cut(self, *, is_last: bool) -> None:
-        data, pieces, size = b"".join(self._chunks), self.pieces, self.sizes[-1]
-        self._chunks, self._chunks_bytes = [], 0
+        data = b"".join(self._chunks)
+        pieces = self.pieces
+        size = self.sizes[-1]
+        self._chunks = []
+        self._chunks_bytes = 0
         is_record = isinstance(self._command, ImportVersion) and has_undo_record(self._command.details)
         if self._command is not None and size > PIECE_BYTES and not (is_record and not self.loose_bytes):
             self.sealable_bytes += len(data)
@@ -159,7 +164,8 @@ class PiecePipeline:
         held_bytes = 0 if self.is_discarded else self.queue.loose_bytes
         self._memory.streamed_bytes += streamed_bytes - self._streamed_bytes
         self._memory.take(held_bytes - self.held_bytes)
-        self._streamed_bytes, self.held_bytes = streamed_bytes, held_bytes
+        self._streamed_bytes = streamed_bytes
+        self.held_bytes = held_bytes
 
     def has_blob(self, blob_bytes: int) -> bool:
         """Return whether the unsealed pieces that wait here make a blob."""
@@ -167,7 +173,8 @@ class PiecePipeline:
 
     def gather(self, enough_bytes: int) -> int:
         """Add the queued pieces that belong to the next blob, until they make ``enough_bytes``. Return their size."""
-        queued, size_bytes = self.queue.pieces, 0
+        queued = self.queue.pieces
+        size_bytes = 0
         while queued and queued[0].command is not None:
             piece = queued.popleft()
             self.unsealed.append(piece)
@@ -179,9 +186,13 @@ class PiecePipeline:
 
     def promise(self, *, reserves: bool) -> Proposal:
         """Return the proposal for the blob of the unsealed pieces."""
-        last, blocks, size = self.unsealed[-1], [piece.data for piece in self.unsealed], self.unsealed_bytes
+        last = self.unsealed[-1]
+        blocks = [piece.data for piece in self.unsealed]
+        size = self.unsealed_bytes
         assert last.command is not None, "only large content is gathered"
-        self.unsealed, self.unsealed_bytes, self.are_in_store = [], 0, True
+        self.unsealed = []
+        self.unsealed_bytes = 0
+        self.are_in_store = True
         self.travelling_bytes += size
         self.in_flight.append(Step(last._replace(data=b""), blocks=blocks))
         reserved_bytes = last.size if reserves and not isinstance(last.command, Compact) else 0
@@ -203,4 +214,5 @@ class PiecePipeline:
         """Drop what is queued, and stop counting the rest. Steps in flight still get their outcomes."""
         self.is_discarded = True
         self.queue.clear()
-        self.unsealed, self.unsealed_bytes = [], 0
+        self.unsealed = []
+        self.unsealed_bytes = 0

@@ -203,7 +203,8 @@ class Staging:
             self._proposal.keeps_access = True
         if commands and DECLARATIONS[type(commands[0])].event:
             self._proposal.address = self._caller.address
-        self._phase, self._since_us = _Phase.DRAINING, stagings.scheduler.now_us()
+        self._phase = _Phase.DRAINING
+        self._since_us = stagings.scheduler.now_us()
         self._error = stagings.backend.upgrade_needed(proposal) or self._error
         if self._error is not None:
             self.give_up(self._error)
@@ -246,7 +247,8 @@ class Staging:
 
     @property
     def _can_stage(self) -> bool:
-        stagings, pieces = self._stagings, self._pieces
+        stagings = self._stagings
+        pieces = self._pieces
         if pieces.in_flight and stagings.pieces_in_flight >= PIECES_IN_FLIGHT_MAX:
             return False
         if not pieces.has_blob(self._blob_bytes):
@@ -270,7 +272,8 @@ class Staging:
         if not (self._can_stage or self._can_propose):
             return
         stagings = self._stagings
-        scheduler, account = stagings.scheduler, self._caller.account
+        scheduler = stagings.scheduler
+        account = self._caller.account
         refusal = stagings.backend.refusal()
         if isinstance(refusal, Busy):  # Stagings are throttled anyway.
             refusal = NotApplied(refusal.reason) if refusal.reason is Reason.DISK_FULL else None
@@ -287,7 +290,8 @@ class Staging:
 
     def _stage(self, budget: int) -> int:
         """Take the next step, and return its cost."""
-        stagings, pieces = self._stagings, self._pieces
+        stagings = self._stagings
+        pieces = self._pieces
         if pieces.has_blob(self._blob_bytes):
             stagings.waiting.pop(self, None)
             stagings.travelling_bytes += pieces.unsealed_bytes
@@ -392,19 +396,22 @@ class Staging:
             self.schedule()
 
     def _is_hopeless(self, piece: QueuedPiece) -> bool:
-        store, command = self._stagings.backend.store, piece.command
+        store = self._stagings.backend.store
+        command = piece.command
         assert command is not None, "it belongs to a blob"
         is_too_large = exceeds_quota(store, command, piece.size, is_in_transaction=self._is_transaction)
         return is_too_large or is_denied(store, self._caller.author, command)
 
     def _refuse_early(self, piece: QueuedPiece) -> None:
         """Check a piece that has just been applied: the store has all changes from before its request began."""
-        store, command = self._stagings.backend.store, piece.command
+        store = self._stagings.backend.store
+        command = piece.command
         if command is None:
             return
         # Other uploads count only when this one reserves more, or two could refuse each other.
         has_grown = self._reserved != (command.name, piece.size)
-        own, self._reserved = (self._session, self._pieces.number) if has_grown else None, (command.name, piece.size)
+        own = (self._session, self._pieces.number) if has_grown else None
+        self._reserved = (command.name, piece.size)
         # Only transactions can stay open with little content, and many of them add up.
         competing = competing_bytes(store, command.name, own) if own and self._is_transaction else 0
         if max(piece.size, self._pieces.queue.sealable_bytes, competing) <= UNCHECKED_BYTES_MAX:
@@ -437,14 +444,17 @@ class Staging:
 
     def _take_proposal(self) -> Proposal | None:
         """Return the proposal that the client is waiting for, if any, now that it has an outcome."""
-        proposal, self._proposal, self._phase = self._proposal, None, _Phase.RECEIVING
+        proposal = self._proposal
+        self._proposal = None
+        self._phase = _Phase.RECEIVING
         if proposal is not None:
             self._stagings.backend.answer_times.big_changes.add(1, self._stagings.scheduler.now_us() - self._since_us)
         return proposal
 
     def _end(self) -> None:
         """Discard the content, here and in the store."""
-        stagings, pieces = self._stagings, self._pieces
+        stagings = self._stagings
+        pieces = self._pieces
         pieces.discard()
         stagings.unfinished.pop(self, None)
         stagings.waiting.pop(self, None)
