@@ -5,8 +5,8 @@ A server that can't read a batch stops. If it skipped the batch, it would go on 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
 from fileserver.model.commands import Result
 from fileserver.model.versions import (
@@ -18,6 +18,7 @@ from fileserver.model.versions import (
 )
 from fileserver.store.formats.batches import BadBatch, Payload
 from fileserver.store.formats.results import pack_results, unpack_results, without_large_content
+from fileserver.store.formats.snapshot import StoreRestore
 from fileserver.store.store import Store
 from raftnode.sessions.entries import BadEntry
 from raftnode.versions import ClusterVersion
@@ -46,17 +47,13 @@ class StoreMachine:
 
     def __init__(self, store: Store) -> None:
         self.store: Final = store
-        self.upgrade: Final = store.upgrade
+        # These three run for every log entry, so they are bound directly instead of through a forwarding method.
         self.begin_to_advance: Final = store.begin_to_advance
-        self.advance: Final = store.advance
-        self.end_session: Final = store.end_session
+        """Expire some files if many are due by the given time; return False if this has to be called again."""
         self.next_deadline_us: Final = store.next_deadline_us
-        self.snapshot: Final = store.snapshot
-        self.unload: Final = store.unload
-        self.begin_restore: Final = store.begin_restore
-        self.results_to_keep: Final = without_large_content  # Large content would keep its blobs on disk.
-        self.pack_results: Final = pack_results
-        self.unpack_results: Final = unpack_results
+        """Return when the next file expires."""
+        self.results_to_keep: Final = without_large_content
+        """Return the results of a batch without large content, which would keep its blobs on disk."""
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result] | None:
         """Run a batch and return its results, or None after a slice of a long batch. Raises BadEntry."""
@@ -67,3 +64,35 @@ class StoreMachine:
             return self.store.apply_slice(clock_us, session, payload)
         except BadBatch as error:
             raise BadEntry(f"a batch can't be read: {error}") from error
+
+    def upgrade(self, cluster_version: int) -> None:
+        """Use a higher cluster version from now on."""
+        self.store.upgrade(cluster_version)
+
+    def advance(self, clock_us: int) -> None:
+        """Advance the clock; files that are due expire."""
+        self.store.advance(clock_us)
+
+    def end_session(self, session: int) -> None:
+        """Drop the unfinished stagings of a session."""
+        self.store.end_session(session)
+
+    def pack_results(self, results: Any) -> bytes:
+        """Encode the results of a batch."""
+        return pack_results(results)
+
+    def unpack_results(self, packed: bytes) -> Sequence[Result]:
+        """Decode results (:mod:`fileserver.store.formats.results`)."""
+        return unpack_results(packed)
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the current state in chunks."""
+        return self.store.snapshot()
+
+    def unload(self) -> Iterator[None]:
+        """Free the files in steps, so that those of a snapshot fit into memory."""
+        return self.store.unload()
+
+    def begin_restore(self) -> StoreRestore:
+        """Start to replace the state by a snapshot."""
+        return self.store.begin_restore()

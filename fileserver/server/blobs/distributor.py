@@ -158,6 +158,7 @@ class BlobDistributor:
             self._ends_changed.notify_all()
 
     def _end(self, ids: BlobIds) -> None:
-        if (spread := self._spreads.pop(ids, None)) is not None and spread.has_majority:
+        spread = self._spreads.pop(ids, None)
+        if spread is not None and spread.has_majority:
             self._late = self._node.raft.configuration.members - spread.holders
             self._send(spread.origin, Step.REPLICATED, ids)

@@ -50,7 +50,8 @@ class BlobReceiver:
 
         Call ``arrived`` before that, as soon as other servers can fetch them from this one.
         """
-        if not (missing := [blob_id for blob_id in dict.fromkeys(ids) if not self._is_settled(blob_id)]):
+        missing = [blob_id for blob_id in dict.fromkeys(ids) if not self._is_settled(blob_id)]
+        if not missing:
             arrived()
             done(True)
             return
@@ -79,6 +80,9 @@ class BlobReceiver:
     def _finish(self, order: _Order, blob_id: BlobId, *, is_excused: bool = False) -> None:
         if blob_id in order.unsaved:
             has_succeeded = is_excused or self._is_settled(blob_id)
-            order.unsaved -= {blob_id} if has_succeeded else {*order.unsaved}
+            if has_succeeded:
+                order.unsaved.remove(blob_id)
+            else:
+                order.unsaved.clear()  # One failure fails the whole order.
             if not order.unsaved:
                 order.done(has_succeeded)

@@ -80,6 +80,9 @@ class Pruner:
 
 def pruner_for(service: Service, node: Node, runtime: Runtime, date: ClusterDate) -> Pruner:
     """Return the pruner of a server in a cluster."""
+
+    def is_leader() -> bool:
+        return node.is_up_to_date_leader
+
     execute = partial(execute_batch, node, runtime)
-    is_leader = lambda: node.is_up_to_date_leader
     return Pruner(service.store, service.scheduler, execute, runtime.sleep, is_leader, service.clock_us, date)

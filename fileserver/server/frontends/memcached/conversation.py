@@ -82,7 +82,8 @@ class MemcachedConversation(Conversation[Call]):
         is_counted = call is not self._next_step
         self._next_step = None
         if isinstance(call, Immediate):
-            self.tally.others += call is not _END_OF_STEPS
+            if call is not _END_OF_STEPS:
+                self.tally.others += 1
             self._reply_immediately(call)
         elif self.input.staging is not None and isinstance(call, ChangeCall):
             self._begin_with_staging(self.input.staging, call, is_first=is_counted)
@@ -121,7 +122,10 @@ class MemcachedConversation(Conversation[Call]):
                 "a memcached client tried the binary protocol; configure it to use the text protocol",
                 extra={"address": self.address},
             )
-        (self._close_after if call.is_last else self._reply_at_once)(call.reply)
+        if call.is_last:
+            self._close_after(call.reply)
+        else:
+            self._reply_at_once(call.reply)
 
     def _begin_changes(self, first: ChangeCall, budget: int, *, is_counted: bool) -> None:
         service = self._service
@@ -220,11 +224,16 @@ class MemcachedConversation(Conversation[Call]):
     def _answer(self, call: Call) -> output.Reply | None:
         if isinstance(call, Lookup):  # A class pattern would be slower.
             return self._look_up(call)
-        if isinstance(call, Statistics):
-            return self._statistics()
-        assert isinstance(call, ChangeCall), "immediate replies wait for no barrier"
-        reply = self._sign_in_or_store(call)
-        return b"" if reply and call.is_silent else reply
+        match call:
+            case ChangeCall():
+                reply = self._sign_in_or_store(call)
+                return b"" if reply and call.is_silent else reply
+            case Statistics():
+                return self._statistics()
+            case Immediate():
+                return call.reply
+            case _:
+                assert_never(call)
 
     def _look_up(self, lookup: Lookup) -> output.Reply | None:
         found = self._service.answer(self, ReadMany(lookup.names))
@@ -241,7 +250,8 @@ class MemcachedConversation(Conversation[Call]):
     def _sign_in_or_store(self, change: ChangeCall) -> bytes | None:
         """Sign in with the value of a storage command, or go on to store it."""
         service = self._service
-        match verdict := classify(service, self, change):
+        verdict = classify(service, self, change)
+        match verdict:
             case Verdict.STORE:
                 self._continue_with(replace(change, value=None))
                 return b""
