@@ -207,7 +207,9 @@ def _common_last_index(seen: _Seen, stretches: list[tuple[int, int]], last_index
 
 
 def _term_of(stretches: list[tuple[int, int]], index: int) -> int:
-    return stretches[bisect_left(stretches, (index + 1, 0)) - 1][1]
+    position = bisect_left(stretches, (index + 1, 0)) - 1
+    _, term = stretches[position]
+    return term
 
 
 def _check_configuration(raft: Raft) -> None:

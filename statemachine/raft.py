@@ -289,7 +289,9 @@ class Raft(Core):
 
     def choose_peers(self) -> None:
         """Say whom to exchange messages with: all members, the leader, and the followers that a leader still tells."""
-        peers = self.configuration.members | self.progress.keys() | {self.leader_id or self.server_id}
+        peers = self.configuration.members | self.progress.keys()
+        if self.leader_id is not None:
+            peers |= {self.leader_id}
         self.output.peers = peers - {self.server_id}
 
     def _enter(self, state: RoleState) -> None:

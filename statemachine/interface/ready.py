@@ -41,7 +41,17 @@ class ChunkToSend:
 
     def with_data(self, data: bytes) -> InstallSnapshot:
         """Return the message to send."""
-        return attrs.evolve(self.header, data=data)  # type: ignore[misc]  # mypy misses that `immutable` uses attrs
+        header = self.header
+        return InstallSnapshot(
+            header.term,
+            header.leader_id,
+            header.last_included_index,
+            header.last_included_term,
+            header.offset,
+            data,
+            header.done,
+            header.round_number,
+        )
 
 
 @immutable

@@ -95,7 +95,10 @@ class Candidacy(RoleState):
             term += 1
         if message.pre_vote != self._is_pre_vote or message.term != term:
             return
-        (self.votes if message.vote_granted else self.rejections).add(sender)
+        if message.vote_granted:
+            self.votes.add(sender)
+        else:
+            self.rejections.add(sender)
         if message.may_have_forgotten:
             self.forgetful.add(sender)
         self._count_votes()

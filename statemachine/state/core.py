@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from statemachine.interface.configuration import CONFIGURATION_KIND, Configuration
 from statemachine.interface.events import HardState, Stretch
@@ -17,6 +18,11 @@ from statemachine.interface.options import Options
 from statemachine.interface.ready import LogReset, Outgoing, Ready
 from statemachine.state.disk import DiskState, IncomingSnapshot, Restored
 from statemachine.state.election_timer import ElectionTimer
+
+
+class _ConfigurationEntry(NamedTuple):
+    log_index: int
+    configuration: Configuration
 
 
 class Core(ABC):
@@ -35,7 +41,7 @@ class Core(ABC):
         self.server_id = server_id
         self.configuration = configuration
         """The latest one in the log, whether it is committed or not (thesis 4.1)."""
-        self._configurations = [(0, configuration)]
+        self._configurations = [_ConfigurationEntry(0, configuration)]
         """The configurations that may still matter, by the indexes of their entries. The first one is committed."""
         self.is_removed = False
         """A leader has said that this server isn't a member of the cluster any more."""
@@ -159,7 +165,7 @@ class Core(ABC):
         if self.configuration_index > last_index:
             while self.configuration_index > last_index:
                 self._configurations.pop()
-            self.configuration = self._configurations[-1][1]
+            self.configuration = self._configurations[-1].configuration
             self.members_changed()
 
     def reset_log(self, index: int, term: int, configuration: Configuration | None) -> None:
@@ -167,8 +173,8 @@ class Core(ABC):
 
         The snapshot has no configuration if the members never changed.
         """
-        self._configurations = [(index, configuration or self._configurations[0][1])]
-        self.configuration = self._configurations[0][1]
+        self.configuration = configuration or self._configurations[0].configuration
+        self._configurations = [_ConfigurationEntry(index, self.configuration)]
         self.members_changed()
         self.log.reset(index, term)
         self.output.stretches.clear()
@@ -180,7 +186,7 @@ class Core(ABC):
         """Drop entries that a snapshot on disk covers."""
         self.log.compact(first_index_kept)
         self.disk.covered(self.log.base_index)
-        while len(self._configurations) > 1 and self._configurations[1][0] <= self.log.base_index:
+        while len(self._configurations) > 1 and self._configurations[1].log_index <= self.log.base_index:
             del self._configurations[0]
 
     def advance_commit_index(self, index: int) -> None:
@@ -199,7 +205,7 @@ class Core(ABC):
 
         If the configuration came from a snapshot, this is only some index up to the snapshot's, and servers differ.
         """
-        return self._configurations[-1][0]
+        return self._configurations[-1].log_index
 
     @property
     def committed_configuration(self) -> Configuration:
@@ -223,6 +229,6 @@ class Core(ABC):
         for index, entry in enumerate(entries, first_index):
             if entry.startswith(CONFIGURATION_KIND):
                 self.configuration = Configuration.decode(entry)
-                self._configurations.append((index, self.configuration))
+                self._configurations.append(_ConfigurationEntry(index, self.configuration))
                 is_found = True
         return is_found

@@ -277,12 +277,12 @@ class Leadership(RoleState):
     def _furthest_voter(self) -> ServerId | None:
         """Return the voter with the most entries, of those that have answered lately."""
         oldest_us = self.raft.now_us - self.raft.options.election_timeout_us_min
-        candidates = [
-            (progress.match_index, -server)
+        matches = {
+            server: progress.match_index
             for server, progress in self.replication.progress.items()
             if server in self.raft.configuration.voters and progress.last_contact_us >= oldest_us
-        ]
-        return -max(candidates)[1] if candidates else None
+        }
+        return max(sorted(matches), key=lambda server: matches[server], default=None)  # The lowest id wins a tie.
 
     def _hand_over_if_caught_up(self) -> None:
         target = self.transfer_target

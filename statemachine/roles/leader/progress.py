@@ -128,7 +128,8 @@ class Progress:
     def matched(self, index: int, round_number: int, now_us: int) -> bool:
         """Note that the follower has everything up to ``index`` on disk; return whether that is news."""
         while self.inflight and self.inflight[0][0] <= index:
-            self.inflight_bytes -= self.inflight.popleft()[1]
+            _, size_bytes = self.inflight.popleft()
+            self.inflight_bytes -= size_bytes
         if index <= self.match_index:
             return False
         self.match_index = index

@@ -94,7 +94,8 @@ class Replication:
             elif server not in self._prompt and progress.can_wait and server not in raft.watching:
                 continue
             has_entries = self._send_entries(server, progress)
-            if heartbeat or (contact and not has_entries and server in self._prompt):
+            needs_contact = contact and not has_entries and server in self._prompt
+            if heartbeat or needs_contact:
                 # Below the log's beginning nothing can be claimed. The follower answers all the same.
                 acknowledged = max(progress.match_index, raft.log.base_index)
                 raft.send(server, self._append_entries(acknowledged))
