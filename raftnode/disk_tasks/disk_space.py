@@ -109,7 +109,8 @@ class DiskSpace:
     def own_flags(self) -> int:
         """Return the flags to send to other servers."""
         is_full = self._storage.disk_full
-        if not (is_full or self.is_memory_full or self.is_incomplete or self._has_flags or self._last_refusal):
+        has_shortage = is_full or self.is_memory_full or self.is_incomplete
+        if not (has_shortage or self._has_flags or self._last_refusal):
             return 0
         leads = self._raft.is_leader
         refusal = self._refusal()
@@ -251,4 +252,5 @@ class DiskSpace:
         ]
         if with_room:
             self._hand_over_at_us = self._runtime.now_us() + HAND_OVER_US
-            self._step(TransferLeadership(max(with_room)[1]))
+            _, successor = max(with_room)
+            self._step(TransferLeadership(successor))

@@ -36,8 +36,8 @@ class EntryReader:
         """Return at least the first of some committed entries. Raises LogCorrupt, DiskFailed."""
         if not 0 <= first_index - self._ahead_index < len(self._ahead):
             on_disk_index = min(self._raft.commit_index, self._raft.log.memory_base)
-            self._ahead_index = first_index
             self._ahead = self._storage.read_entries(first_index, on_disk_index)
+            self._ahead_index = first_index
         return self._ahead[first_index - self._ahead_index : last_index + 1 - self._ahead_index]
 
     def backwards(self) -> Iterator[bytes]:

@@ -134,7 +134,9 @@ class Saver:
 
     async def retire_log(self) -> bool:
         """Call `Storage.retire_log` between two saves, and return its result."""
-        self._retiring = done = self._retiring or self._runtime.signal()
+        if self._retiring is None:
+            self._retiring = self._runtime.signal()
+        done = self._retiring
         self._work.set()
         await done.wait()
         return self._has_retired

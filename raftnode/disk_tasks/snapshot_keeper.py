@@ -275,8 +275,11 @@ class SnapshotKeeper:
         """Return the followers that get what they need, however old it is."""
         snapshot = self._raft.snapshot
         usual_bytes = 2 * self._due_log_bytes  # It reaches back to the previous snapshot.
-        bytes_max = usual_bytes + FOLLOWERS_LOG * (snapshot.size if snapshot is not None else 0)
-        return [] if self._storage.disk_full or self._storage.inner_log_bytes > bytes_max else self._raft.answering
+        snapshot_bytes = 0 if snapshot is None else snapshot.size
+        bytes_max = usual_bytes + FOLLOWERS_LOG * snapshot_bytes
+        if self._storage.disk_full or self._storage.inner_log_bytes > bytes_max:
+            return []
+        return self._raft.answering
 
     async def free_disk(self) -> None:
         """Give up what is kept only for followers, because the disk is full. Raises DiskFailed."""

@@ -129,9 +129,12 @@ class EventLoop:
             wait_us = 0 if self._is_woken else min(due_us, others.due_us) - now_us
             ready = self.poller.poll(wait_us / 1e6 if wait_us > 0 else 0, _READY_MAX)
             self._serve(ready)
-            is_busy = self._turn_if_due(turn, due_us) or len(ready) > others.has_io
+            trio_events = 1 if others.has_io else 0  # Trio's own epoll is among the ready descriptors.
+            has_turned = self._turn_if_due(turn, due_us)
+            is_busy = has_turned or len(ready) > trio_events
             now_us = self.now_us()
-            if now_us >= others.due_us and (not is_busy or now_us >= shared_us + SHARE_US):
+            may_share = not is_busy or now_us >= shared_us + SHARE_US
+            if may_share and now_us >= others.due_us:
                 await others.run()
                 shared_us = now_us = self.now_us()
 
@@ -163,7 +166,8 @@ class EventLoop:
     def _serve(self, ready: list[tuple[int, int]]) -> None:
         clients = []
         for event in ready:
-            serve = self._links.get(event[0])
+            fd, _ = event
+            serve = self._links.get(fd)
             if serve is None:
                 clients.append(event)
             else:

@@ -29,8 +29,10 @@ async def sleep_roughly(seconds: float) -> None:
 
 
 def _event_of(tick: int) -> trio.Event:
-    if (events := _awaited_ticks.get(None)) is None:
-        _awaited_ticks.set(events := {})
+    events = _awaited_ticks.get(None)
+    if events is None:
+        events = {}
+        _awaited_ticks.set(events)
     if tick not in events:
         events[tick] = trio.Event()
         # A system task outlives the first sleeper, which may be cancelled.

@@ -270,7 +270,9 @@ def _protocol(beginning: bytes) -> str:
     if beginning.startswith(_TLS_RECORDS):
         return "TLS"
     line = beginning.partition(b"\n")[0].rstrip()
-    return f"{'HTTP' if b'HTTP/' in line else 'something else'} ({repr(line[:60])[1:]})"
+    protocol = "HTTP" if b"HTTP/" in line else "something else"
+    quoted = repr(line[:60]).removeprefix("b")
+    return f"{protocol} ({quoted})"
 
 
 def _decode_array(data: bytes) -> tuple[Any, ...]:

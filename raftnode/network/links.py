@@ -38,7 +38,9 @@ class Address(NamedTuple):
             host = host[1:-1]
         elif ":" in host:
             raise ValueError(f"{text!r}: write an IPv6 address in brackets, as in [::1]:9080")
-        if not colon or not host or not (port.isascii() and port.isdigit() and len(port) <= 5) or int(port) > 65535:
+        is_number = port.isascii() and port.isdigit() and len(port) <= 5
+        is_port = is_number and int(port) <= 65535
+        if not (host and colon and is_port):
             raise ValueError(f"{text!r} is not host:port")
         return cls(host, int(port))
 

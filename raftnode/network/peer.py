@@ -131,7 +131,10 @@ class Peer:
         outbox = self.outbox
         budget_bytes = _PUMP_BYTES_MAX
         has_room = True
-        while has_room and budget_bytes > 0 and (chunk := outbox.peek()):
+        while has_room and budget_bytes > 0:
+            chunk = outbox.peek()
+            if not chunk:
+                break
             try:
                 sent_bytes = link.send_parts(chunk)
             except OSError:

@@ -182,11 +182,13 @@ class Transport:
 
     def duplicates(self) -> list[dict[str, object]]:
         """Return the ``id`` and the ``addresses`` of each peer that runs twice, such as on a cloned machine."""
-        return [
-            {"id": server_id, "addresses": peer.duplicate[1]}
-            for server_id, peer in sorted(self._peers.items())
-            if peer.duplicate is not None and trio.current_time() < peer.duplicate[0] + _DUPLICATE_SECONDS
-        ]
+        found: list[dict[str, object]] = []
+        for server_id, peer in sorted(self._peers.items()):
+            if peer.duplicate is not None:
+                seen_at, addresses = peer.duplicate
+                if trio.current_time() < seen_at + _DUPLICATE_SECONDS:
+                    found.append({"id": server_id, "addresses": addresses})
+        return found
 
     def rivals(self) -> list[dict[str, object]]:
         """Return the ``id`` and ``host`` of each running server of another cluster that counts this one as a member."""
@@ -344,7 +346,9 @@ class Transport:
         able = (each for each in self._peers.values() if (each.protocol_version or 0) >= DIRECTIONS_VERSION)
         if addresses := [each.dialled for each in able if each.link and each.dialled]:
             with suppress(_RefusedError, OSError):
-                (await self._dial(peer, addresses[self._book.attempts[peer.server_id] % len(addresses)])).close()
+                address = addresses[self._book.attempts[peer.server_id] % len(addresses)]
+                link = await self._dial(peer, address)
+                link.close()
 
     async def _dial(self, peer: Peer, address: Address) -> Link:
         """Connect to a peer and complete the handshake.
@@ -482,7 +486,10 @@ class Transport:
         # Without an id, this server can't tell its own cluster from one that had its address before.
         if theirs.cluster_id and not ours.cluster_id and sender in self.peers and self._is_astray(theirs):
             return f"server {ours.server_id} has no data, and another address for server {sender}: correct its list"
-        return refusal_reason(theirs, ours, self.peers.keys() | ({sender} if is_later_member else set()))
+        accepted = set(self.peers)
+        if is_later_member:
+            accepted.add(sender)
+        return refusal_reason(theirs, ours, accepted)
 
     def _is_astray(self, theirs: Hello) -> bool:
         """Return whether a server of another cluster seems to have dialled an address that its cluster has left."""

@@ -19,7 +19,7 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from raftnode.attachments import NEEDS_ATTACHMENTS, ApplicationMessage, Attachments
 from raftnode.cluster_clock import MISSED_US_MIN, ClusterClock
@@ -71,6 +71,13 @@ APPLY_SLICE_US: Final = 4_000
 APPLY_COUNT: Final = 64
 """How many entries are fetched from the log at once."""
 _FOR_APPLICATION: Final = (ApplicationMessage, DateReport)
+
+
+class _Leader(NamedTuple):
+    """A term and its leader, if that is known."""
+
+    server_id: int | None
+    term: int
 
 
 class MessageSender(Protocol):
@@ -190,9 +197,9 @@ class Node:
         self._gate: EntryGate | None = None
         self._is_saturated = False
         self.disk_space: Final = DiskSpace(self.raft, storage, self._step, log, self._snapshots.free_disk, runtime)
-        self._followed: tuple[int | None, int] = (None, 0)
+        self._followed = _Leader(server_id=None, term=0)
         """The leader and term of the last turn."""
-        self._barrier_asked_of: tuple[int | None, int] = (None, 0)
+        self._barrier_asked_of = _Leader(server_id=None, term=0)
         """The leader and term that were last asked for a barrier."""
         self._barrier_asked_at_us = 0
         self._barrier_answered_us = 0
@@ -224,8 +231,11 @@ class Node:
 
     @property
     def is_applying_paused(self) -> bool:
-        """Whether committed entries have to wait. A leader with a full disk goes on, since only deletes make room."""
-        return self._is_saturated and not (self.replica.is_halfway or (self.raft.is_leader and self.disk_space.is_full))
+        """Whether committed entries have to wait until attachments are saved."""
+        if not self._is_saturated or self.replica.is_halfway:
+            return False
+        # A leader with a full disk continues, since only applying deletes can free space.
+        return not (self.raft.is_leader and self.disk_space.is_full)
 
     @property
     def is_left_behind(self) -> bool:
@@ -235,11 +245,13 @@ class Node:
 
     def send(self, to: int, message: ApplicationMessage | DateReport, *, is_background: bool = False) -> bool:
         """Send a message to the application of another server; return False if it was dropped."""
-        send = self._transport.send_in_background if is_background else self._transport.send
-        return send(to, codec.encode(message, self.clock.now_us(), self.disk_space.own_flags()))
+        data = codec.encode(message, self.clock.now_us(), self.disk_space.own_flags())
+        if is_background:
+            return self._transport.send_in_background(to, data)
+        return self._transport.send(to, data)
 
     def request_snapshot(self) -> None:
-        """Make a snapshot soon, whether or not one is due."""
+        """Take a snapshot soon, whether or not one is due."""
         self._snapshots.request()
 
     async def retire_log(self) -> bool:
@@ -361,10 +373,14 @@ class Node:
         raft = self.raft
         barriers = self._barriers
         now_us = self._now_us()
+
+        # Tell Raft what has happened.
         missed_us = self.clock.missed_us
         self._receive(now_us)
         if self.clock.missed_us != missed_us:
-            self.wake()  # Before anything is proposed, the application has to give up what is old by now.
+            # This server was suspended. Its clients may have given up and written newer data through another server,
+            # so the application has to time out their requests before anything is proposed.
+            self.wake()
             return
         if self._saved:
             self._report_saved(now_us)
@@ -374,20 +390,27 @@ class Node:
             self._notice_leader()
         if self._version.number < self.options.versions[-1].number:
             self._follow_version(now_us)
-        if (waiting_bytes := application.waiting_bytes) is not None and self._proposer.is_batch_due(waiting_bytes):
+
+        # Add the application's new changes and reads.
+        waiting_bytes = application.waiting_bytes
+        if waiting_bytes is not None and self._proposer.is_batch_due(waiting_bytes):
             self._add_batch(application.next_batch(), now_us)
         self._proposer.propose(now_us)
         if barriers.behind_batches:
             barriers.give_up_late_batches(now_us)
         if barriers.gathering and not self._proposer.is_paused:
             self._ask_for_barrier(now_us)
+
+        # Send and save. A small save completes at once, and reporting it may commit entries and produce more output.
         if raft.has_output:
             self._carry_out()
         while self._saved:
             self._report_saved(now_us)
             if raft.has_output:
                 self._carry_out()
-        if self._apply() and (self.takes_batch(application.waiting_bytes) or self._proposer.has_more):
+
+        has_applied = self._apply()
+        if has_applied and (self.takes_batch(application.waiting_bytes) or self._proposer.has_more):
             self.wake()  # The next round can begin.
 
     def _step(self, event: Event) -> None:
@@ -430,30 +453,38 @@ class Node:
             # A sender that stood still without noticing proposes old changes. It learns the time before it tries again.
             is_old = envelope.clock_us < self.clock.now_us() - MISSED_US_MIN
             if not is_old or message.items[0].session == OPENS_SESSION:
-                self._proposer.receive(sender, gate.admit_proposals(sender, message) if gate else message)
+                if gate is not None:
+                    message = gate.admit_proposals(sender, message)
+                self._proposer.receive(sender, message)
         elif isinstance(message, AppendEntries):
             if gate is not None:
                 may_wait = bool(gate.held)
                 for entry in message.entries:  # A call for each would slow down all changes.
                     may_wait |= entry[HEADER_BYTES : HEADER_BYTES + 1] == NEEDS_ATTACHMENTS
-                message = gate.admit(message, envelope.clock_us) if may_wait else message
+                if may_wait:
+                    message = gate.admit(message, envelope.clock_us)
             self._receive_entries(sender, message, envelope.clock_us, now_us)
         elif isinstance(message, ReadIndexResult):
             self._barrier_answered_us = max(self._barrier_answered_us, envelope.clock_us)
             self.raft.step(Receive(sender, message), now_us)
         elif isinstance(message, _FOR_APPLICATION):
-            if isinstance(message, DateReport):
-                self.on_date_report(sender, message)
-            elif message.kind in self.receivers:
-                self.receivers[message.kind](sender, message)
-            elif self._attachments is not None:
-                self._attachments.receive(sender, message)
+            self._pass_to_application(sender, message)
         else:
-            if (is_watching := envelope.flags & codec.WATCHING_FLAG != 0) != (sender in self.raft.watching):
+            is_watching = (envelope.flags & codec.WATCHING_FLAG) != 0
+            was_watching = sender in self.raft.watching
+            if is_watching != was_watching:
                 self.raft.step(PeerWatching(sender, is_watching), now_us)
             if self.raft.leader_id is None:
                 self.clock.hear_voter(self.raft, message, envelope.clock_us, now_us)
             self.raft.step(Receive(sender, message), now_us)
+
+    def _pass_to_application(self, sender: int, message: ApplicationMessage | DateReport) -> None:
+        if isinstance(message, DateReport):
+            self.on_date_report(sender, message)
+        elif message.kind in self.receivers:
+            self.receivers[message.kind](sender, message)
+        elif self._attachments is not None:
+            self._attachments.receive(sender, message)
 
     def _receive_entries(self, sender: int, message: AppendEntries, reading_us: int, now_us: int) -> None:
         last_term = self.raft.log.last_term
@@ -468,22 +499,26 @@ class Node:
             if ready.messages_after_save:
                 self._send(ready.messages_after_save)
             if ready.must_save:
-                term, index = (ready.stretches[-1].term, ready.stretches[-1].last_index) if ready.stretches else (0, 0)
-                self.raft.step(Persisted(term, index, ready.hard_state), now_us)
+                if ready.stretches:
+                    last = ready.stretches[-1]
+                    persisted = Persisted(last.term, last.last_index, ready.hard_state)
+                else:
+                    persisted = Persisted(term=0, index=0, hard_state=ready.hard_state)
+                self.raft.step(persisted, now_us)
                 self.disk_space.check()
             if ready.chunks_received and any(received.chunk.done for received in ready.chunks_received):
                 self._snapshots.received()
 
     def _notice_leader(self) -> None:
-        followed = (self.raft.leader_id, self.raft.current_term)
-        has_led = self._followed[0] == self.options.server_id
-        self._followed = followed
+        leader = _Leader(self.raft.leader_id, self.raft.current_term)
+        has_led = self._followed.server_id == self.options.server_id
+        self._followed = leader
         self._proposer.leader_changed()
-        if followed[0] not in (None, self.options.server_id):
+        if leader.server_id not in (None, self.options.server_id):
             self._another_leads.set()
         if self.raft.is_leader:
             self.clock.lead()
-        self._log("leader", leader=followed[0], term=followed[1], role=self.raft.role.value)
+        self._log("leader", leader=leader.server_id, term=leader.term, role=self.raft.role.value)
         if has_led and self._saver.latest_save_us >= self.options.raft.election_timeout_us_max:
             seconds = round(self._saver.latest_save_us / 1e6, 1)
             self._log("this server doesn't lead any more", why=f"its disk hangs: a flush has taken {seconds} s")
@@ -508,7 +543,8 @@ class Node:
             return
         if raft.is_leader:
             servers = raft.configuration.members | raft.progress.keys()  # Removed ones may still get entries.
-            target = max((it for it in self.options.versions if self._all_support(servers, it)), default=oldest)
+            supported = (each for each in self.options.versions if self._all_support(servers, each))
+            target = max(supported, default=oldest)
             if version.number < target.number:
                 self._appender.append_upgrade(target, now_us)
         elif self._proposer.is_paused and self._is_held_back(now_us):
@@ -574,8 +610,8 @@ class Node:
 
     def _has_new_leader(self) -> bool:
         """Tell whether a failed barrier can be asked for again at once: not of the leader that has just refused."""
-        leader = (self.raft.leader_id, self.raft.current_term)
-        return leader[0] is not None and leader != self._barrier_asked_of
+        leader = _Leader(self.raft.leader_id, self.raft.current_term)
+        return leader.server_id is not None and leader != self._barrier_asked_of
 
     def _apply(self) -> bool:
         """Apply what is committed, for a few milliseconds at most, and let reads pass that waited for it.
@@ -588,9 +624,12 @@ class Node:
             self._saver.overtake(replica.applied_index)
         if self._snapshots.installing:
             return False
-        has_news = replica.applied_index < raft.commit_index and not (self._is_saturated and self.is_applying_paused)
-        if has_news and not self.submissions.session and self._snapshots.is_outpaced and not replica.is_halfway:
-            # Nothing else slows down a backlog, and no change is served before this server has a session.
+        is_paused = self._is_saturated and self.is_applying_paused  # Testing the flag first saves a call.
+        has_news = replica.applied_index < raft.commit_index and not is_paused
+        is_replaying = has_news and not self.submissions.session
+        if is_replaying and self._snapshots.is_outpaced and not replica.is_halfway:
+            # Let the snapshot catch up, since nothing else slows down a backlog. No change is served anyway before
+            # this server has a session.
             self._snapshots.check(0)
             return False
         if has_news:
@@ -615,11 +654,16 @@ class Node:
         was_halfway = replica.is_halfway
         while True:
             first_index = replica.applied_index + 1
-            last_index = first_index if replica.is_halfway else min(raft.commit_index, first_index + APPLY_COUNT - 1)
-            read = raft.log.entries if first_index > raft.log.memory_base else self._entry_reader.committed
+            if replica.is_halfway:
+                last_index = first_index
+            else:
+                last_index = min(raft.commit_index, first_index + APPLY_COUNT - 1)
+            is_in_memory = first_index > raft.log.memory_base
+            read = raft.log.entries if is_in_memory else self._entry_reader.committed
             for index, entry in enumerate(read(first_index, last_index), first_index):
                 outcome = replica.apply(index, entry)
-                applied_bytes += 0 if replica.is_halfway else len(entry)
+                if not replica.is_halfway:
+                    applied_bytes += len(entry)
                 if outcome is not None:
                     self._proposer.applied(outcome, now_us)
                 if replica.applied_index == raft.commit_index:

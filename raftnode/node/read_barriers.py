@@ -87,18 +87,30 @@ class ReadBarriers:
 
     def give_up_late_batches(self, now_us: int) -> None:
         """Move the reads behind batches to the next barrier if the oldest batch takes too long."""
-        if self.behind_batches and now_us >= self.behind_batches[0][1]:
+        if not self.behind_batches:
+            return
+        _, until_us, _ = self.behind_batches[0]
+        if now_us >= until_us:
             self._paused_until_us = now_us + BATCH_PAUSE_US
             while self.behind_batches:
-                self.gathering = self.behind_batches.pop()[2] + self.gathering
+                _, _, reads = self.behind_batches.pop()
+                self.gathering = reads + self.gathering
 
     def release(self, applied_index: int) -> None:
         """Call back the reads whose index or batch is applied, oldest first."""
-        while self.behind_batches and self.behind_batches[0][0].is_applied:
-            for passed in self.behind_batches.popleft()[2]:
+        while self.behind_batches:
+            batch, _, reads = self.behind_batches[0]
+            if not batch.is_applied:
+                break
+            self.behind_batches.popleft()
+            for passed in reads:
                 passed()
-        while self.confirmed and self.confirmed[0][0] <= applied_index:
-            for passed in self.confirmed.popleft()[1]:
+        while self.confirmed:
+            read_index, reads = self.confirmed[0]
+            if read_index > applied_index:
+                break
+            self.confirmed.popleft()
+            for passed in reads:
                 passed()
 
     def forget(self, given_up: Collection[BarrierPassed]) -> None:

@@ -79,7 +79,11 @@ class LogAppender:
         """Forget the last term: what its leader has appended isn't known here."""
         self._queue.clear()  # The senders will send their proposals to the new leader.
         self._appended.clear()
-        self._queued_bytes = self._round_index = self._gathered_bytes = self._wait_us = self._wait_until_us = 0
+        self._queued_bytes = 0
+        self._round_index = 0
+        self._gathered_bytes = 0
+        self._wait_us = 0
+        self._wait_until_us = 0
         self._round_begun_us = None
         self._last_stamp_us = self._replica.clock_us
 
@@ -136,7 +140,8 @@ class LogAppender:
 
     def append(self, now_us: int) -> None:
         """Append what is queued, or a tick, if a round is due."""
-        if not (self._queue or self._gathered_bytes or self._is_contended or self._tick_us() != NEVER_US):
+        has_changes = self._queue or self._gathered_bytes
+        if not has_changes and not self._is_contended and self._tick_us() == NEVER_US:
             return
         if not self._raft.accepts_submissions or not self.is_round_due_with(0):
             return

@@ -265,7 +265,8 @@ class Replica:
         for session in self.sessions:
             self.machine.end_session(session)
         self.sessions.clear()
-        self.predecessors = (*filter(None, (self.cluster_id, *self.predecessors)),)[:PREDECESSORS_MAX]
+        earlier_ids = [each for each in (self.cluster_id, *self.predecessors) if each]
+        self.predecessors = tuple(earlier_ids[:PREDECESSORS_MAX])
         self.applied_index = index
         self.members = members
         self.cluster_id = cluster_id
@@ -318,30 +319,20 @@ class Replica:
 
     def snapshot(self) -> Generator[bytes, None, None]:
         """Yield the state of this moment in chunks; see :meth:`Machine.snapshot`."""
+        sessions = []
+        for session in self.sessions.values():
+            packed = [[number, self.machine.pack_results(results)] for number, results in session.results.items()]
+            sessions.append([session.session, session.server_id, session.nonce, session.sequence, packed])
+        members = 0 if self.members is None else self.members.encode()
+        head: list[object] = [self.applied_index, self.clock_us, sessions, self.history, self.cluster_id, members]
         has_later_parts = self.version != FIRST_VERSION or self.predecessors
-        head = cbor2.dumps(
-            [
-                self.applied_index,
-                self.clock_us,
-                [
-                    [
-                        session.session,
-                        session.server_id,
-                        session.nonce,
-                        session.sequence,
-                        [[number, self.machine.pack_results(results)] for number, results in session.results.items()],
-                    ]
-                    for session in self.sessions.values()
-                ],
-                self.history,
-                self.cluster_id,
-                0 if self.members is None else self.members.encode(),
-                *(self.version if has_later_parts else ()),
-                *((self.members_index,) if has_later_parts and self.members is not None else ()),
-                *((self.predecessors,) if self.predecessors else ()),
-            ]
-        )
-        return _chunks(head, self.machine.snapshot())
+        if has_later_parts:
+            head.extend(self.version)
+            if self.members is not None:
+                head.append(self.members_index)
+        if self.predecessors:
+            head.append(self.predecessors)
+        return _chunks(cbor2.dumps(head), self.machine.snapshot())
 
     def begin_restore(self) -> ReplicaRestore:
         """Begin to replace the state. Nothing changes before ``finish``."""

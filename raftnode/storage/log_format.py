@@ -214,7 +214,9 @@ def encode_body(
     flags = 0
     parts: list[bytes] = []
     if hard_state is not None:
-        flags |= FLAG_HARD_STATE | (FLAG_FORGETFUL if hard_state.may_have_forgotten else 0)
+        flags |= FLAG_HARD_STATE
+        if hard_state.may_have_forgotten:
+            flags |= FLAG_FORGETFUL
         parts.append(PAIR.pack(hard_state.current_term, hard_state.voted_for or VOTED_FOR_NOBODY))
     if reset is not None:
         flags |= FLAG_RESET

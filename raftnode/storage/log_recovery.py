@@ -98,7 +98,10 @@ class FoundLog:
             self._truncate(stretch.first_index)
         if not self.terms or self.terms[-1][1] != stretch.term:
             self.terms.append((stretch.first_index, stretch.term))
-        self.entries += stretch.entries if stretch.last_index > self.covered_index else [b""] * len(stretch.entries)
+        if stretch.last_index > self.covered_index:
+            self.entries += stretch.entries
+        else:
+            self.entries += [b""] * len(stretch.entries)
 
     def limit_memory(self, limit: LoadLimit) -> None:
         """Replace the entries so far by empty ones if they exceed the limit."""

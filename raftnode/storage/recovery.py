@@ -110,10 +110,11 @@ def choose_snapshot(log: FoundLog, snapshots: FoundSnapshots) -> tuple[SnapshotM
     """
     snapshot = snapshots.good[0] if snapshots.good else None
     snapshot_index = snapshot.index if snapshot is not None else 0
-    newer = [damage for damage in snapshots.damaged if damage[0] > snapshot_index]
+    newer = [(index, term, damage) for index, term, damage in snapshots.damaged if index > snapshot_index]
     if log.first_index > snapshot_index + 1:
         if newer:
-            raise newer[0][2]
+            _, _, damage = newer[0]
+            raise damage
         path = log.segments[0].path
         missing = segment_path(path.parent, log.segments[0].number - 1)
         end = f"the snapshot ends with entry {snapshot_index}" if snapshot is not None else "there is no snapshot"

@@ -211,7 +211,8 @@ class Storage:
         Raises DiskFailed; ValueError if no snapshot covers them.
         """
         latest = self.snapshots.latest
-        if first_index_kept > (latest.index if latest is not None else 0) + 1:
+        covered_index = 0 if latest is None else latest.index
+        if first_index_kept > covered_index + 1:
             raise ValueError(f"no snapshot covers entry {first_index_kept - 1}")
         self._log.compact(first_index_kept)
 

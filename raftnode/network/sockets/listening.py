@@ -68,7 +68,8 @@ def overlap(one: SocketAddress, other: SocketAddress) -> bool:
     host, port, *rest = one
     other_host, other_port, *other_rest = other
     is_any = not _ALL_INTERFACES.isdisjoint({host, other_host})
-    return port == other_port and len(rest) == len(other_rest) and (host == other_host or is_any)
+    is_same_family = len(rest) == len(other_rest)
+    return port == other_port and is_same_family and (host == other_host or is_any)
 
 
 def _open_all(host: str, port: int, backlog: int | None) -> list[socket.socket]:
@@ -91,7 +92,8 @@ def _open_all(host: str, port: int, backlog: int | None) -> list[socket.socket]:
                 raise
             failures.append((where, error))
     if not sockets:
-        raise failures[0][1]
+        _, first_error = failures[0]
+        raise first_error
     if backlog is not None:
         for where, failure in failures:
             address = str(Address(*where[:2]))

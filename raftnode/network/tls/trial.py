@@ -71,7 +71,8 @@ def try_certificate(contents: TlsContents, host: str | None) -> Trial:
     trusting = pinning
     if ca is not None:
         try:
-            _handshake(by_authority := _verifier(contents.ca), server)
+            by_authority = _verifier(contents.ca)
+            _handshake(by_authority, server)
             trusting = by_authority
         except ssl.SSLError as error:
             failures[Check.AUTHORITY] = _untrusted(contents, error)

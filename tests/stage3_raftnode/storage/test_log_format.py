@@ -68,6 +68,11 @@ def test_a_frame_can_be_decoded(
     assert decode_body(data, 0) == (hard_state, reset, stretches)
 
 
+def test_a_frame_records_that_the_server_may_have_forgotten() -> None:
+    hard_state = HardState(3, 2, may_have_forgotten=True)
+    assert decode_body(frame(hard_state), 0) == (hard_state, None, [])
+
+
 def test_big_entries_are_not_copied_and_give_the_same_frame() -> None:
     big = bytes(300_000)
     entries = (b"a", b"b", big, b"c", big, big)
