@@ -115,9 +115,17 @@ class AloneBackend:
     def pruner(self, scheduler: Scheduler, sleep: Callable[[int], Awaitable[None]]) -> Pruner:
         """Return the task that follows the wall clock and removes what is due."""
 
-        async def execute(payload: bytes) -> None:
-            while self.store.is_halfway or not self.store.begin_to_advance(clock_us := self.clock_us()):
+        async def advance() -> int:
+            """Wait until the store can take a batch, and return the time to apply it at."""
+            while True:
+                if not self.store.is_halfway:
+                    clock_us = self.clock_us()
+                    if self.store.begin_to_advance(clock_us):
+                        return clock_us
                 await sleep(0)
+
+        async def execute(payload: bytes) -> None:
+            clock_us = await advance()
             self.store.apply(clock_us, self.session, BytesIO(payload))
             self._wake()
             await sleep(0)

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -33,15 +33,26 @@ _is_permanent: Final = re.compile(rf'{{"time": "[^"]*", "event": "(?!{_FREQUENT.
 _ENTRY: Final = re.compile(rb'"entry": "([0-9a-f]+)/(\d+)/(\d+)"}$')
 
 
+class _Position(NamedTuple):
+    """Where an audited change is in the replicated log."""
+
+    cluster_id: int
+    log_index: int
+    number: int
+    """Counts the audited changes within one entry, from 1."""
+
+
 @attrs.define
 class Auditor:
     """Writes the audit log of a member."""
 
     _log: JsonLog
     _member: Member
-    _written: tuple[int, int, int]
-    """The last position before the start: the cluster's id, an index, and the number of a change in that entry."""
-    _position: tuple[int, int] = (0, 0)
+    _written: _Position
+    """The last position that was recorded before this server started."""
+    _index: int = 0
+    _number: int = 0
+    """How many changes of the entry at `_index` have been seen."""
 
     def record(self, event: str, details: Mapping[str, str]) -> None:
         """Record what has happened at this server. A permanent event goes through the log, so that all have it."""
@@ -75,20 +86,26 @@ class Auditor:
     def _write_once(self, fields: Mapping[str, object]) -> None:
         replica = self._member.node.replica
         index = replica.applied_index + 1
-        self._position = index, self._position[1] + 1 if self._position[0] == index else 1
-        if self._position > self._written[1:] or replica.cluster_id not in (0, self._written[0]):
-            self._log.write({**fields, "entry": f"{replica.cluster_id:x}/{index}/{self._position[1]}"})
+        if index != self._index:
+            self._index = index
+            self._number = 0
+        self._number += 1
+        is_new = (index, self._number) > (self._written.log_index, self._written.number)
+        is_other_cluster = replica.cluster_id not in (0, self._written.cluster_id)
+        if is_new or is_other_cluster:
+            self._log.write({**fields, "entry": f"{replica.cluster_id:x}/{index}/{self._number}"})
 
 
 def open_audit_log(stack: AsyncExitStack, member: Member) -> Auditor:
     """Record what a member applies from now on, until the stack closes. Raises OSError."""
-    file = LogFile(path := member.directory / AUDIT_LOG_NAME, member.config.log_file_bytes, _is_permanent)
+    path = member.directory / AUDIT_LOG_NAME
+    file = LogFile(path, member.config.log_file_bytes, _is_permanent)
     file.open()
     log = stack.enter_context(JsonLog(file))
     written = _resume(path)
     replica = member.node.replica
-    if written[0] in replica.predecessors:  # No entry of the log says that recover has replaced the members.
-        fields = {"event": "cluster recovered", "user": "", "address": "", "predecessor": f"{written[0]:x}"}
+    if written.cluster_id in replica.predecessors:  # No log entry says that recover has replaced the members.
+        fields = {"event": "cluster recovered", "user": "", "address": "", "predecessor": f"{written.cluster_id:x}"}
         log.write({**fields, "entry": f"{replica.cluster_id:x}/{replica.applied_index}/1"})
     auditor = Auditor(log, member, written)
     member.backend.store.on_rights_changed = auditor.rights_changed
@@ -97,15 +114,16 @@ def open_audit_log(stack: AsyncExitStack, member: Member) -> Auditor:
     return auditor
 
 
-def _resume(path: Path) -> tuple[int, int, int]:
-    """Return the last position in the file, and end a line that a crash has cut."""
-    position = (0, 0, 0)
+def _resume(path: Path) -> _Position:
+    """Return the last position in the file, and terminate a line that a crash has truncated."""
+    position = _Position(cluster_id=0, log_index=0, number=0)
     line = b"\n"
     if path.is_file():  # A link may lead to a pipe.
         with suppress(OSError), path.open("r+b") as file:
             for line in file:
                 if found := _ENTRY.search(line):
-                    position = int(found[1], 16), int(found[2]), int(found[3])
+                    cluster_id, index, number = found.groups()
+                    position = _Position(int(cluster_id, 16), int(index), int(number))
             if not line.endswith(b"\n"):
                 file.write(b"\n")
     return position

@@ -258,4 +258,7 @@ def _link_address(address: Address) -> links.Address:
 
 def _log_event(event: str, **details: object) -> None:
     """Log what the node reports: as a warning if it says why something is wrong."""
-    (_log.warning if "why" in details else _log.info)(event, extra=details)
+    if "why" in details:
+        _log.warning(event, extra=details)
+    else:
+        _log.info(event, extra=details)

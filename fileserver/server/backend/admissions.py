@@ -111,7 +111,8 @@ class AdmissionDesk:
         if not 0 < seconds <= VALID_SECONDS_MAX:
             raise _RefusedError("a join token has to be valid for between a second and 7 days")
         admins = dict(self._store.users.full_admins())
-        author = author if author in admins else ANONYMOUS  # The client has the permissions of anyone.
+        if author not in admins:
+            author = ANONYMOUS  # The client has the permissions of anyone.
         maker = maker_of(author, admins.get(author, 0))
         terms = Terms(math.ceil(time.time()) + seconds, self._store.admissions.revocations, maker)
         servers = tuple(each.client for each in members_of(self._node.raft.configuration).values())
@@ -146,8 +147,9 @@ class AdmissionDesk:
     def _check(self, applicant: _Applicant) -> None:
         skew = applicant.clock_seconds - int(time.time())
         if abs(skew) > SKEW_SECONDS_MAX:
+            direction = "ahead of" if skew > 0 else "behind"
             raise _RefusedError(
-                f"this machine's clock is {abs(skew)} seconds {'ahead of' if skew > 0 else 'behind'} that of server "
+                f"this machine's clock is {abs(skew)} seconds {direction} that of server "
                 f"{self._node.raft.server_id}: synchronize the clocks, for example with timedatectl set-ntp true"
             )
         version = self._node.replica.version

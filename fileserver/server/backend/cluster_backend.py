@@ -202,7 +202,8 @@ class ClusterBackend:
         """Complete a batch of queries as soon as the store is recent enough."""
         match batch.barrier:
             case Barrier.READ | Barrier.SIGN_IN:
-                error = (self._redirect() if batch.barrier is Barrier.READ else None) or self._clock.unavailable
+                redirect = self._redirect() if batch.barrier is Barrier.READ else None
+                error = redirect or self._clock.unavailable
                 if error is None:
                     self._queries.add(batch, self._clock.timeout_us, is_optional=False)
                 else:
@@ -273,7 +274,9 @@ class ClusterBackend:
     def _redirect(self) -> Error | None:
         """Send clients to the leader if the configuration says so and another server leads."""
         raft = self._node.raft
-        return None if self._config.forward or raft.is_leader or raft.leader_id is None else redirect_to_leader(raft)
+        if self._config.forward or raft.is_leader or raft.leader_id is None:
+            return None
+        return redirect_to_leader(raft)
 
     def upgrade_needed(self, proposal: Proposal) -> Error | None:
         """Return an error if a proposal needs a higher cluster version than the one in use."""

@@ -121,7 +121,10 @@ class Comparison:
             if not await self._add(digest, files, checkpoint):
                 checkpoint.close()
                 return
-            self.files += 0 if files and SEPARATOR in files[0][0] else len(files)
+            if files:
+                first_name, _ = files[0]
+                if SEPARATOR not in first_name:
+                    self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             self._report(checkpoint, digest.hexdigest())
 

@@ -52,7 +52,8 @@ def parse_announcement(text: str) -> Announcement | None:
     try:
         fields = json.loads(text)
         replaces = int(fields.pop(_REPLACES)) if _REPLACES in fields else None
-        _server(1, addresses := json.dumps(fields))
+        addresses = json.dumps(fields)
+        _server(1, addresses)  # Raises if they are invalid.
     except (ConfigError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
         return None
     return Announcement(addresses, replaces)

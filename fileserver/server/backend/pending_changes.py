@@ -120,8 +120,10 @@ class PendingChanges:
         """Propose again what the store has postponed (:mod:`fileserver.store.meter`)."""
         meter = self._store.meter
         memory_full = None
-        if meter.awaits_confirmation and (memory_full := self._check_memory()) is None:
-            self.submit(confirmation(meter), Lane.SMALL)
+        if meter.awaits_confirmation:
+            memory_full = self._check_memory()
+            if memory_full is None:
+                self.submit(confirmation(meter), Lane.SMALL)
         for place, rest in enumerate(batch.partly_applied(results, memory_full)):
             if place:
                 self.gather(rest)
@@ -144,9 +146,13 @@ class PendingChanges:
             waiting.failed(clock.timed_out())
         stagings_progress = self._bulk_progress_us > oldest_us and not clock.was_suspended()
         for batch, changes in [*self.in_flight.items()]:
-            is_late = changes.since_us <= oldest_us and not (stagings_progress and changes.submission.lane is Lane.BULK)
-            if batch.is_awaited and (is_late or (clock.unavailable and not changes.submission.proposed)):
+            is_progressing = stagings_progress and changes.submission.lane is Lane.BULK
+            is_late = changes.since_us <= oldest_us and not is_progressing
+            is_hopeless = clock.unavailable and not changes.submission.proposed
+            if batch.is_awaited and (is_late or is_hopeless):
                 error = clock.timed_out()
                 is_withdrawn = self._node.withdraw(self._finish(batch))
-                unknown = OutcomeUnknown(error.reason, error.details, error.waited_seconds)
-                batch.failed(error if is_withdrawn else unknown)
+                if is_withdrawn:
+                    batch.failed(error)
+                else:
+                    batch.failed(OutcomeUnknown(error.reason, error.details, error.waited_seconds))

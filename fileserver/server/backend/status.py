@@ -112,7 +112,10 @@ def status_of(
 def _s3_url(config: ClusterConfig, servers: Sequence[MemberStatus], preferred_id: int | None) -> str | None:
     """Return the URL of an S3 port. A signature names its host, so a link doesn't survive a redirect to the leader."""
     addresses = [each.s3 for each in sorted(servers, key=lambda each: each.id != preferred_id) if each.s3]
-    return f"{'https' if config.tls_of('s3') else 'http'}://{addresses[0]}" if addresses else None
+    if not addresses:
+        return None
+    scheme = "https" if config.tls_of("s3") else "http"
+    return f"{scheme}://{addresses[0]}"
 
 
 def _failure(node: Node, store: Store, blobs: BlobStore) -> Explained | None:
@@ -124,8 +127,9 @@ def _failure(node: Node, store: Store, blobs: BlobStore) -> Explained | None:
             fetched_bytes = progress.total_bytes - progress.missing_bytes
             return NotApplied(Reason.FETCHING, (fetched_bytes >> 20, math.ceil(progress.total_bytes / (1 << 20))))
         return NotApplied(Reason.CATCHING_UP)
-    obstacle = election_obstacle(node) if node.raft.leader_id is None else None
-    return obstacle or (None if store.unfinished_import is None else IMPORTING)
+    if node.raft.leader_id is None and (obstacle := election_obstacle(node)):
+        return obstacle
+    return None if store.unfinished_import is None else IMPORTING
 
 
 def _role(raft: Raft) -> str:

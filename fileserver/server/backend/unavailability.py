@@ -41,7 +41,9 @@ def election_obstacle(node: Node) -> NotApplied | None:
         return NotApplied(Reason.NO_LEADER_REFUSED, ("; ".join(sorted(set(node.inbox.refusals.values()))),))
     if not raft.options.may_found and not raft.log.last_index:
         return NotApplied(Reason.NO_LEADER_NO_DATA)
-    forgetful = raft.forgetful | ({raft.server_id} if raft.may_have_forgotten else set())
+    forgetful = raft.forgetful
+    if raft.may_have_forgotten:
+        forgetful |= {raft.server_id}
     return NotApplied(Reason.NO_LEADER_FORGETFUL, (_listed(forgetful),)) if forgetful else None
 
 

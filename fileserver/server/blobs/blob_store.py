@@ -85,7 +85,8 @@ class BlobStore:
         node = self._node
         saved_bytes = store.saved_history_bytes
         wanted_bytes = store.history.limit_bytes
-        if saved_bytes is None or saved_bytes == wanted_bytes or not (self._table.count or has_had_blobs):
+        uses_blobs = self._table.count or has_had_blobs
+        if saved_bytes is None or saved_bytes == wanted_bytes or not uses_blobs:
             return
 
         def adopt() -> None:
@@ -108,7 +109,8 @@ class BlobStore:
         if self._store.sealer.next_number != self._next_number:
             self._next_number = self._store.sealer.next_number
             self.writer.look_again()
-        if self.states.expected or self.states.damaged or self.states.unsaved or self._node.disk_space.is_incomplete:
+        may_lack_blobs = self.states.expected or self.states.damaged or self.states.unsaved
+        if may_lack_blobs or self._node.disk_space.is_incomplete:
             self._node.disk_space.is_incomplete = self._is_incomplete()
 
     def _is_incomplete(self) -> bool:

@@ -70,7 +70,10 @@ class BlobExchange:
         key = (sender, message.blob_id)
         now_us = self._runtime.now_us()
         request = self._requests.get(key)
-        if (since_us := self._overdue.pop(key, request.progress_us if request else None)) is not None:
+        since_us = self._overdue.pop(key, None)
+        if since_us is None and request is not None:
+            since_us = request.progress_us
+        if since_us is not None:
             self._timeouts_us[sender] = min(max((now_us - since_us) * _TIMEOUT_FACTOR, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
         if request is None or message.first not in request.unanswered:
             return
@@ -127,10 +130,8 @@ class BlobExchange:
         raft = self._node.raft
         source = fetch.source
         outcome = Kind.UNKNOWN
-        first = self._preferred if source is None else source.server
         voucher = source.server if source is not None and source.has_vouched else None
-        others = {*raft.configuration.members, raft.leader_id, source and first} - {None, raft.server_id}
-        for server in sorted(filter(None, others), key=lambda each: (each != first, each == raft.leader_id, each)):
+        for server in self._servers_to_ask(fetch):
             kind = Kind.CLAIM if server == voucher else Kind.REQUEST
             found = await self._fetch_from(server, fetch.blob_id, kind, fetch if outcome is Kind.UNKNOWN else None)
             if isinstance(found, list):
@@ -139,9 +140,21 @@ class BlobExchange:
             if found is Kind.GONE and source is not None:
                 return found  # Entries are waiting, and the next server may not answer at all.
             # A server with a longer history, or one that is behind, may still have what another has freed.
-            if found is Kind.GONE or (server == (voucher or raft.leader_id) and outcome is not Kind.GONE):
+            is_authoritative = server == (voucher or raft.leader_id)
+            if found is Kind.GONE or (is_authoritative and outcome is not Kind.GONE):
                 outcome = found
         return outcome
+
+    def _servers_to_ask(self, fetch: Fetch) -> list[int]:
+        """Return the other servers: first the one most likely to have the blob, and otherwise the leader last."""
+        raft = self._node.raft
+        candidates = {*raft.configuration.members, raft.leader_id}
+        first = self._preferred
+        if fetch.source is not None:
+            first = fetch.source.server
+            candidates.add(first)
+        others = [server for server in candidates if server and server != raft.server_id]
+        return sorted(others, key=lambda server: (server != first, server == raft.leader_id, server))
 
     async def probe(self, server: int, ids: Iterable[BlobId]) -> dict[BlobId, Kind | None]:
         """Ask a server in one round trip which blobs are `GONE`, and return its answers; None where there is none."""

@@ -84,7 +84,11 @@ class FetchQueue:
     async def take(self) -> Fetch:
         """Wait for the next attempt to make."""
         await self._work.wait_for(lambda: self._waiting or self._unawaited)
-        fetch = self._waiting.popitem(last=False)[1] if self._waiting else Fetch(self._unawaited.popitem(last=False)[0])
+        if self._waiting:
+            _, fetch = self._waiting.popitem(last=False)
+        else:
+            blob_id, _ = self._unawaited.popitem(last=False)
+            fetch = Fetch(blob_id)
         self._running[fetch.blob_id] = fetch
         return fetch
 

@@ -58,7 +58,8 @@ class BlobFetcher:
     def missing_bytes(self) -> int:
         """How much this server still has to fetch for a received snapshot, and for finished uploads."""
         late_bytes = sum(blob_id.size for blob_id in self._states.expected - self._store.stagings.promised)
-        return late_bytes + (0 if self.progress is None else self.progress.missing_bytes)
+        snapshot_bytes = 0 if self.progress is None else self.progress.missing_bytes
+        return late_bytes + snapshot_bytes
 
     async def fetch_all(self, blobs: Iterable[Blob]) -> bool:
         """Get the missing blobs of a snapshot, a few at a time. Return False once one is temporarily unavailable.

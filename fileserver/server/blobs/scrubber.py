@@ -59,7 +59,8 @@ class Scrubber:
             self.has_checked_presence = True
             if has_blobs:
                 end = await self._check_slices(first)
-            self.passes += end == SLICES
+            if end == SLICES:
+                self.passes += 1
             if end % SLICES != first:
                 first = end % SLICES
                 await run_blocking(self._directory.write_scrub_position, first)

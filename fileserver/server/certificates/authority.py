@@ -86,10 +86,11 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         builder = _builder(_name(name), self._certificate.subject, key, validity, is_authority=False)
         usages = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
-        builder = builder.add_extension(x509.ExtendedKeyUsage([*usages, ExtendedKeyUsageOID.CLIENT_AUTH]), False)
-        builder = builder.add_extension(self._identifier(), False)
+        usages.append(ExtendedKeyUsageOID.CLIENT_AUTH)
+        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        builder = builder.add_extension(self._identifier(), critical=False)
         if hosts:
-            builder = builder.add_extension(_alternative_names(hosts), False)
+            builder = builder.add_extension(_alternative_names(hosts), critical=False)
         algorithm = None if isinstance(self._key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
         return Issued(builder.sign(self._key, algorithm).public_bytes(_PEM).decode(), _key_text(key))
 
@@ -163,8 +164,13 @@ def _name(common_name: str) -> x509.Name:
 
 
 def _alternative_names(hosts: Collection[str]) -> x509.SubjectAlternativeName:
-    names = sorted({*map(certified_name, hosts)})
-    return x509.SubjectAlternativeName([x509.IPAddress(ip) if (ip := ip_of(it)) else x509.DNSName(it) for it in names])
+    names: list[x509.GeneralName] = []
+    for host in sorted({*map(certified_name, hosts)}):
+        if ip := ip_of(host):
+            names.append(x509.IPAddress(ip))
+        else:
+            names.append(x509.DNSName(host))
+    return x509.SubjectAlternativeName(names)
 
 
 def _builder(

@@ -66,10 +66,11 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
                 _log.warning("the configuration differs from the cluster", extra={"why": difference})
         if node.raft.is_leader and present.is_settled:
             correct_addresses(node, transport)
-        if node.raft.is_leader and present.learners and (why := give_votes(node, transport)) != obstacle:
-            obstacle = why
-            if why is not None:
+        if node.raft.is_leader and present.learners:
+            why = give_votes(node, transport)
+            if why is not None and why != obstacle:
                 _log.warning("a new server has to wait for its vote", extra={"why": why})
+            obstacle = why
         await sleep_roughly(LOOK_SECONDS)
 
 

@@ -120,8 +120,9 @@ def first_members(members: Members | None, config: ClusterConfig) -> Members:
 
 def members_of_status(status: ServerStatus) -> Members:
     """Return the members that a server's status names. Raises ConfigError."""
-    groups: dict[bool, list[dict[str, Any]]] = {True: [], False: []}
+    document: dict[str, list[dict[str, Any]]] = {"voters": [], "learners": []}
     for server in status.servers:
         addresses = {key: address for key in _ADDRESSES if (address := server.json.get(key))}
-        groups[server.voter].append({"id": server.id, **addresses})
-    return Members(parse_document({"voters": groups[True], "learners": groups[False]}), status.members_index)
+        group = "voters" if server.voter else "learners"
+        document[group].append({"id": server.id, **addresses})
+    return Members(parse_document(document), status.members_index)

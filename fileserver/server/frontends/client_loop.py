@@ -100,7 +100,7 @@ class ClientLoop:
 
     @property
     def connections_max(self) -> int:
-        """How many client connections there may be."""
+        """The maximum number of client connections."""
         return self._limits.max_connections
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -148,9 +148,10 @@ class ClientLoop:
 
     def _serve(self, ready: list[tuple[int, int]]) -> None:
         """Receive from every socket that is ready, and hand the requests to the service."""
-        self._now = now = self._loop.now_us() / 1e6
+        now = self._loop.now_us() / 1e6
+        self._now = now
         self.service.begin_pass()
-        # A system call leaves the processor's caches cold, so the requests are handled after all of these calls.
+        # System calls evict the CPU caches, so read from all sockets first, and only then handle the requests.
         for connection, data in self._receive(ready):
             connection.received_at = now
             conversation = connection.conversation
@@ -181,12 +182,12 @@ class ClientLoop:
             except OSError:
                 self._drop(connection)
                 continue
-            if not data and (
-                conversation.input.has_ended or (conversation.output.is_closed and not conversation.output.unsent_bytes)
-            ):
-                self._drop(connection)
-            else:
-                received.append((connection, data))
+            if not data:  # The client has shut down its side, but may still be reading replies.
+                is_all_sent = conversation.output.is_closed and not conversation.output.unsent_bytes
+                if conversation.input.has_ended or is_all_sent:
+                    self._drop(connection)
+                    continue
+            received.append((connection, data))
         return received
 
     async def run_loop(self, backend_turn: Callable[[], None], backend_deadline_us: Callable[[], int]) -> None:
@@ -211,11 +212,12 @@ class ClientLoop:
     # Replies
 
     def _flush(self) -> None:
-        """Send what conversations have to send, and watch their sockets for what they wait for now."""
+        """Send pending replies, and update the events that each socket is polled for."""
         updated = self._updated
         connections = self._connections
         while updated:
-            if (fd := updated.popleft()) not in connections:
+            fd = updated.popleft()
+            if fd not in connections:
                 continue
             connection = connections[fd]
             conversation = connection.conversation
@@ -224,14 +226,19 @@ class ClientLoop:
             if buffers:
                 try:
                     client = connection.socket
-                    size = client.send(buffers[0]) if len(buffers) == 1 else client.sendmsg(output.next_buffers())
+                    if len(buffers) == 1:
+                        size = client.send(buffers[0])
+                    else:
+                        size = client.sendmsg(output.next_buffers())
                 except BlockingIOError:
                     size = 0
                 except OSError:
                     self._drop(connection)
                     continue
                 output.sent(size)
-                if size or not connection.mask & WRITABLE:
+                # The send timeout runs from the last progress, or from when the socket first blocked.
+                was_blocked = connection.mask & WRITABLE
+                if size or not was_blocked:
                     connection.sent_at = self._now
             if output.is_closed and not output.unsent_bytes:
                 self._end(connection)
@@ -243,7 +250,8 @@ class ClientLoop:
                 self._watch(connection, mask)
 
     def _watch(self, connection: SocketConnection, mask: int) -> None:
-        if mask & ~connection.mask & READABLE:
+        added = mask & ~connection.mask
+        if added & READABLE:  # Don't count the time in which we weren't reading against the client.
             connection.received_at = self._now
         connection.mask = mask
         self._poller.modify(connection.fd, mask)
@@ -255,10 +263,11 @@ class ClientLoop:
         if self._refuses(client, listener_fd):
             return
         address = other_machine(client) if self._limits.connections_per_address else ""
-        in_handshake = countOf(self._acceptor.waiting.values(), address) if address else 0
-        if address and self._from_address[address] + in_handshake >= self._limits.connections_per_address:
-            self._refuse(client, listener_fd, Reason.TOO_MANY_FROM_ADDRESS)
-            return
+        if address:
+            in_handshake = countOf(self._acceptor.waiting.values(), address)
+            if self._from_address[address] + in_handshake >= self._limits.connections_per_address:
+                self._refuse(client, listener_fd, Reason.TOO_MANY_FROM_ADDRESS)
+                return
         try:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except OSError:  # Either it isn't a TCP socket, or the client has disconnected, which `recv` will tell.
@@ -302,8 +311,10 @@ class ClientLoop:
         """Serve a client of a port with TLS. Its first request may have arrived together with its handshake."""
         user = user_of(client.peer_certificate) if isinstance(client, TlsSocket) else b""
         connection = self._add(client, listener_fd, user)
-        if error or self._is_stopping:
-            connection.conversation.end_with(error or STOPPING)
+        if error is not None:
+            connection.conversation.end_with(error)
+        elif self._is_stopping:
+            connection.conversation.end_with(STOPPING)
         self._serve([(connection.fd, READABLE)])
 
     def _add(self, client: ClientSocket, listener_fd: int, user: bytes = b"", address: str = "") -> SocketConnection:
@@ -363,12 +374,13 @@ class ClientLoop:
     # Timeouts
 
     async def _check_timeouts(self) -> None:
-        """End connections that make no progress, until cancelled."""
+        """Close connections that make no progress, until cancelled."""
         limits = self._limits
         service = self.service
         while True:
             await sleep_roughly(limits.check_seconds)
-            now = self._now = trio.current_time()
+            now = trio.current_time()
+            self._now = now
             needs_sign_in = service.access.must_sign_in()
             for connection in list(self._connections.values()):
                 conversation = connection.conversation

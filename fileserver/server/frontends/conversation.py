@@ -118,7 +118,8 @@ class Conversation(Generic[RequestT]):
     def receive(self, data: bytes) -> None:
         """Take bytes from the client, or ``b""`` if it sends nothing more. Call this within a pass of the service."""
         if self.output.is_closed or self._last_reply is not None:
-            self.input.has_ended = self.input.has_ended or not data
+            if not data:
+                self.input.has_ended = True
             return
         if self.input.follows_timeout and not (self.input.is_unparsed or self.input.requests):
             self.input.follows_timeout = False
@@ -230,8 +231,9 @@ class Conversation(Generic[RequestT]):
         """
         if self.input.follows_timeout:
             return _EARLIER_TIMEOUT
-        refusal = None if proposal is None else self._service.refusal(self, proposal)
-        return refusal or (self._service.count_request(self) if is_counted else None)
+        if proposal is not None and (refusal := self._service.refusal(self, proposal)):
+            return refusal
+        return self._service.count_request(self) if is_counted else None
 
     def _refuse(self, request: object, error: Error) -> bytes:
         """Count a refusal for monitoring, and return the reply."""
@@ -284,7 +286,8 @@ class Conversation(Generic[RequestT]):
         self._in_flight = 0
         self.tally.proposals = ()
         self.output.add(reply)
-        if self.input.is_unparsed or self.input.requests or self._long_reply or self._last_reply is not None:
+        has_input = self.input.is_unparsed or self.input.requests
+        if has_input or self._long_reply or self._last_reply is not None:
             self.resume()
 
     def synchronized(self) -> None:
@@ -296,13 +299,8 @@ class Conversation(Generic[RequestT]):
             self._service.scheduler.end_turn(self.account)
         elif self.account.cost:  # Thousands of light clients can share a barrier.
             self._service.scheduler.spend(self.account.cost)
-        if (
-            self.input.is_unparsed
-            or self.input.requests
-            or self._queries
-            or self._long_reply
-            or self._last_reply is not None
-        ):
+        has_requests = self.input.is_unparsed or self.input.requests or self._queries
+        if has_requests or self._long_reply or self._last_reply is not None:
             self.resume()
 
     def _answer_queries(self) -> None:

@@ -124,7 +124,10 @@ class LineConversation(Conversation[Request]):
         return encode_error(error)
 
     def _bytes_in(self, request: Request) -> int:
-        return len(subject_of(request) or b"") + (request.content_bytes if type(request) is Proposal else 0)
+        size = len(subject_of(request) or b"")
+        if type(request) is Proposal:
+            size += request.content_bytes
+        return size
 
     def receive(self, data: bytes) -> None:
         """Take bytes from the client.
@@ -133,7 +136,7 @@ class LineConversation(Conversation[Request]):
         so it begins at once. That saves a quarter of a busy server's work.
         """
         service = self._service
-        if (
+        is_busy = (
             self._in_flight
             or self.input.requests
             or self._queries
@@ -141,10 +144,11 @@ class LineConversation(Conversation[Request]):
             or self.output.unsent_bytes
             or self._transaction
             or self._watch
-            or service.is_restricted
-            or not service.scheduler.budget(self.account)
-            or (request := self._parser.lone_request(data)) is None
-        ):
+        )
+        request = None
+        if not is_busy and not service.is_restricted and service.scheduler.budget(self.account):
+            request = self._parser.lone_request(data)
+        if request is None:
             super().receive(data)
             return
         self._in_flight = 1
@@ -162,7 +166,8 @@ class LineConversation(Conversation[Request]):
 
     def _begin_group(self, budget: int) -> None:
         is_begin = self.is_relayed and type(self.input.requests[0]) is Begin
-        if is_begin and self._transaction is None and self._watch is None and self._begin_transactions(budget):
+        may_group_transactions = is_begin and self._transaction is None and self._watch is None
+        if may_group_transactions and self._begin_transactions(budget):
             return
         request = self.input.requests.pop(0)
         if self._transaction is not None:
@@ -235,8 +240,8 @@ class LineConversation(Conversation[Request]):
                     break
                 queries.append(each)
             del requests[: len(queries) - 1]
-        self._in_flight = count = len(queries)
-        service.synchronize(self, count)
+        self._in_flight = len(queries)
+        service.synchronize(self, self._in_flight)
 
     def _begin_other(self, request: Request) -> None:
         match request:
@@ -278,10 +283,16 @@ class LineConversation(Conversation[Request]):
             case Quit():
                 self._close_after(OK)
             case BadRequest():
-                reply = self._note_refusal(request, encode_error(invalid(request.why)))
-                (self._close_after if request.close else self._reply_at_once)(reply)
+                self._reject(request)
             case _:
                 self._begin_query(request)
+
+    def _reject(self, request: BadRequest) -> None:
+        reply = self._note_refusal(request, encode_error(invalid(request.why)))
+        if request.close:
+            self._close_after(reply)
+        else:
+            self._reply_at_once(reply)
 
     def _begin_query(self, query: Query | AdminRequest | Relay) -> None:
         if isinstance(query, Relay):
@@ -326,15 +337,20 @@ class LineConversation(Conversation[Request]):
         group: list[Proposal] = []
         owed: list[bytes] = []
         start = 0
-        while start < len(requests) and (found := self._transaction_at(start)) is not None:
+        while start < len(requests):
+            found = self._transaction_at(start)
+            if found is None:
+                break
             proposal, queued = found
             budget -= service.cost_of(proposal)
             may_be_refused = is_restricted or not service.recent_commands.isdisjoint(map(type, proposal.commands))
-            if (group and budget < 0) or (may_be_refused and self._refusal(proposal)):
+            if group and budget < 0:
+                break
+            if may_be_refused and self._refusal(proposal):
                 break
             group.append(proposal)
             owed.append(OK + QUEUED * queued)
-            start += queued + 2
+            start += queued + 2  # Skip begin and commit too.
         if group:
             del requests[:start]
             self._owed = owed
@@ -395,11 +411,15 @@ class LineConversation(Conversation[Request]):
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
-        if type(results) is not range or self.tally.began_us <= self._service.logs_until_us:
+        are_plain_writes = type(results) is range  # They all succeeded, with consecutive versions.
+        if not are_plain_writes or self.tally.began_us <= self._service.logs_until_us:
             self._note_results(results)
-            if self._service.store.users.by_name and (denial := self._service.access.denial(self)) is not DENIED:
-                results = [_with_denial(each, denial) for each in results]
+            if self._service.store.users.by_name:
+                denial = self._service.access.denial(self)
+                if denial is not DENIED:
+                    results = [_with_denial(each, denial) for each in results]
         if self._owed:
+            # Each transaction is encoded separately: `zip` wraps each result and proposal in a tuple of one.
             self._complete_transactions(map(encode_results, zip(results), zip(proposals)))
         else:
             self._complete(encode_results(results, proposals))
@@ -546,11 +566,11 @@ class LineConversation(Conversation[Request]):
             self._service.watches.resume(self._watch)
 
     def end_slow_watch(self) -> bool:
-        """End the conversation with a client that watches and doesn't read. Return False if it isn't watching."""
-        watch = self._watch
-        if watch is not None:
-            self.end_with(WatchTooSlow(watch.last_sent))
-        return watch is not None
+        """Disconnect a watcher that doesn't read its events. Return False if the client isn't watching."""
+        if self._watch is None:
+            return False
+        self.end_with(WatchTooSlow(self._watch.last_sent))
+        return True
 
     def _end_watch(self) -> None:
         if self._watch is not None:

@@ -185,8 +185,9 @@ class Output:
         was_empty = not self.buffers
         while backlog and not self._is_loading and self.unsent_bytes - self._backlog_bytes < self._budget.room_bytes:
             first = backlog[0]
-            place = int(type(first) is _Head)
-            if isinstance(extent := backlog[place], Extent):
+            place = 1 if type(first) is _Head else 0
+            extent = backlog[place]
+            if isinstance(extent, Extent):
                 self._expand(place, extent)
             else:
                 assert isinstance(first, bytes), "it is a head, or the piece that was just looked at"

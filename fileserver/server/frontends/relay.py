@@ -65,9 +65,13 @@ class Relays:
         parser = RequestParser()
         parser.feed(relay.request)
         requests = parser.next_requests(2)
-        if len(requests) != 1 or not isinstance(request := requests[0], Relayable) or parser.in_request:
+        is_one_request = len(requests) == 1 and not parser.in_request
+        request = requests[0] if is_one_request else None
+        if not isinstance(request, Relayable):
             return encode_error(_NOT_RELAYABLE)
-        server_id = (self._node.raft.leader_id or 0) if relay.server_id == LEADER else relay.server_id
+        server_id = relay.server_id
+        if server_id == LEADER:
+            server_id = self._node.raft.leader_id or 0
         is_crowded = len(self._waiting) >= _WAITING_MAX and not is_admin
         is_linked = self._node.supported_version(server_id) is not None
         if is_crowded or not is_linked:

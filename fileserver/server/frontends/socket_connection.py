@@ -55,7 +55,8 @@ class SocketConnection:
 
     def count_bytes(self) -> None:
         """Add the new traffic to the tally. The kernel counts it anyway, so requests needn't."""
-        if (active_at := (self.received_at, self.sent_at)) != self._counted_at and sys.platform == "linux":
+        active_at = (self.received_at, self.sent_at)
+        if active_at != self._counted_at and sys.platform == "linux":
             self._counted_at = active_at
             with suppress(OSError, struct.error):  # The gateway's connections aren't TCP.
                 info = self.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TRANSFERRED.size)

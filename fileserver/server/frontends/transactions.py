@@ -101,8 +101,10 @@ class Transaction:
         if request.once is not None:
             return self._refuse("once belongs in front of commit, not in front of a change in a transaction")
         # Checks of locks have a limit of their own, so that adding them never splits a transaction.
-        self._lock_checks += type(command) is CheckUnlocked
-        if max(self._lock_checks, len(self._commands) + 1 - self._lock_checks) > TRANSACTION_COMMANDS_MAX:
+        if type(command) is CheckUnlocked:
+            self._lock_checks += 1
+        other_commands = len(self._commands) + 1 - self._lock_checks
+        if max(self._lock_checks, other_commands) > TRANSACTION_COMMANDS_MAX:
             return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
         metadata_bytes = metadata_bytes_in(command)
         self._attributes += len(getattr(command, "attributes", ()))
@@ -142,7 +144,9 @@ class Transaction:
             # Clients use a transaction for one file of unknown size, too.
             reason = Reason.CONTENT_TOO_LARGE if is_alone else Reason.TRANSACTION_TOO_LARGE
             return self._refuse(reason.text(self._max_bytes))
-        own_bytes = self._held_bytes + (0 if self._staging is None else self._staging.held_bytes)
+        own_bytes = self._held_bytes
+        if self._staging is not None:
+            own_bytes += self._staging.held_bytes
         if needs_memory and not self._memory.has_room(own_bytes):
             self._fail(self._error or MEMORY_FULL)
             return MEMORY_FULL

@@ -124,4 +124,5 @@ def reply_to(parser: RequestParser, answer: Answer) -> bytes:
         return b""
     assert isinstance(response.body, bytes), "only the gateway streams"
     is_head = parser.requests[0].method == "HEAD" if parser.requests else parser.is_head_request
-    return head_of(response, ["Cache-Control: no-store", "Connection: close"]) + (b"" if is_head else response.body)
+    head = head_of(response, ["Cache-Control: no-store", "Connection: close"])
+    return head if is_head else head + response.body

@@ -233,7 +233,8 @@ def server_metrics(status: ServerStatus) -> Iterator[Metric]:
     """Yield what a status says about each server, with the server's id as a label."""
     servers = status.servers
     for key in dict.fromkeys(key for server in servers for key in server.json if key != "id"):
-        values = {server.id: value for server in servers if isinstance(value := server.json.get(key), (int, float))}
+        reported = {server.id: server.json.get(key) for server in servers}
+        values = {server_id: value for server_id, value in reported.items() if isinstance(value, (int, float))}
         if values:
             yield _per_server(f"quintet_server_{key}", SERVER_HELP.get(key, f"`{key}` in the status."), values)
     lag = {server.id: status.last_index - server.match_index for server in servers if server.match_index is not None}

@@ -38,7 +38,8 @@ class Rankings:
     def search(self, kind: str, names: SortedList, size: Callable[[Name], float]) -> list[Name]:
         """Continue the search, and return the names of the largest so far."""
         start, found = self._searches.get(kind, (0, []))
-        start = start if start < len(names) else 0
+        if start >= len(names):
+            start = 0
         candidates = dict.fromkeys((*names[start : start + self._ranked_max], *filter(names.__contains__, found)))
         found = nlargest(SERIES_MAX, sorted(candidates), key=size)
         self._searches[kind] = start + self._ranked_max, found

@@ -53,7 +53,9 @@ class _Heard(NamedTuple):
 
     def refresh_us(self, offset_us: int) -> int:
         """Return when to ask again. A report that differs from the own offset may just have been delayed."""
-        return self.at_us + (REFRESH_US if _agree(self.report.own_us - self.at_us, offset_us) else 0)
+        if _agree(self.report.own_us - self.at_us, offset_us):
+            return self.at_us + REFRESH_US
+        return self.at_us
 
 
 @attrs.define

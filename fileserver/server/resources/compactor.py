@@ -79,7 +79,8 @@ class Compactor:
             store = self._service.store
             # The large files of release 0.2.0 look fragmented until they are sealed.
             is_sealed = store.sealer.next_number and not store.is_migrating
-            if is_sealed and self._is_leader() and (names := [*islice(store.table.reshaped, _FILES_AT_ONCE)]):
+            may_compact = is_sealed and self._is_leader()
+            if may_compact and (names := [*islice(store.table.reshaped, _FILES_AT_ONCE)]):
                 pause_us = BUSY_LOOK_US
                 for name in self._service.scheduler.slice_of(names):
                     if not self._is_leader() or not await self._look_at(name):
@@ -140,8 +141,11 @@ class Compactor:
             if pieces is None:
                 return None
             loaded[blob_id] = memoryview(b"".join(pieces))
-        parts = (
-            it if isinstance(it, bytes) else loaded[it.blob.id][it.start - spans[it.blob.id].start :][: len(it)]
-            for it in pieces_of(content)
-        )
+        parts: list[bytes | memoryview] = []
+        for piece in pieces_of(content):
+            if isinstance(piece, bytes):
+                parts.append(piece)
+            else:
+                start = piece.start - spans[piece.blob.id].start
+                parts.append(loaded[piece.blob.id][start : start + len(piece)])
         return as_content(b"".join(parts))

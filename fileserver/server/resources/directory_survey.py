@@ -101,10 +101,11 @@ class _BlobOwners:
         """Give a part the blobs that no other has yet. Yield when it is time for a pause."""
         for content in contents or (b"",):  # An upload without parts takes time too.
             self._pieces += 1
-            for extent in () if isinstance(content, bytes) else extents_of(content):
-                number = extent.blob.id.number
-                self._slices[number % SLICES].setdefault(number, part)
-                self._pieces += 1
+            if not isinstance(content, bytes):
+                for extent in extents_of(content):
+                    number = extent.blob.id.number
+                    self._slices[number % SLICES].setdefault(number, part)
+                    self._pieces += 1
             if self._pieces >= _PIECES_PER_STEP:
                 self._pieces = 0
                 yield

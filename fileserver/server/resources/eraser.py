@@ -74,7 +74,8 @@ class Eraser:
         self._node.request_snapshot()
         while (latest := self._node.raft.snapshot) is None or latest.last_included_index < index:
             await self._runtime.sleep(POLL_US)
-            spent_us += 0 if self._storage.disk_full else POLL_US
+            if not self._storage.disk_full:
+                spent_us += POLL_US
             if not spent_us % PAUSE_US_MIN:  # The request may have found no room, or another snapshot being installed.
                 self._node.request_snapshot()
         return spent_us

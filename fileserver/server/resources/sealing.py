@@ -124,8 +124,8 @@ class SealingJob:
                 for name, size in islice(store.table.sealable.sizes.items(), self._pace * _VERSIONS_AT_ONCE):
                     if 2 * wanted_bytes >= size:
                         due.append((name, ANY_VERSION))
-                        wanted_bytes = wanted_bytes - size
-                        grown_bytes = grown_bytes - size
+                        wanted_bytes -= size
+                        grown_bytes -= size
             if due:
                 await self._seal(due)
             else:
@@ -224,13 +224,17 @@ class SealingJob:
 
     def _next_cut(self, name: Name, version: int) -> list[Extent]:
         holder = holder_of(self._store, name, version)
+        if not holder:
+            return []
         extents: dict[bytes, Extent] = {}
         room_bytes = PIECE_BYTES
         blobs = set()
-        for extent in cut_extents(holder.content)[:_RANGES_AT_ONCE] if holder else ():
-            if (key := pack_ranges([extent])) not in extents:
+        for extent in cut_extents(holder.content)[:_RANGES_AT_ONCE]:
+            key = pack_ranges([extent])
+            if key not in extents:
                 blobs.add(extent.blob.id)
-                if (room_bytes := room_bytes - len(extent)) < 0 or len(blobs) * PIECE_BYTES > _BYTES_AT_ONCE:
+                room_bytes -= len(extent)
+                if room_bytes < 0 or len(blobs) * PIECE_BYTES > _BYTES_AT_ONCE:
                     break
                 extents[key] = extent
         return [*extents.values()]

@@ -47,13 +47,15 @@ def _names_in(command: Command) -> dict[str, Name]:
 def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[str, str]:
     """Return the audit line of a change of rights that the store has just made."""
     details = {"event": DECLARATIONS[type(command)].event.encode(), "name": name_in(command)}
-    content = bytes_of(carried) if is_loose(carried := commands.content_in(command)) else b""
+    carried = commands.content_in(command)
+    content = bytes_of(carried) if is_loose(carried) else b""
     match command:
         case commands.EndImport() if not (content or proposal.staged):
             details["event"] = b"files restored"
         case commands.SetUser() | commands.EndImport():
             user = store.users.by_name.get(command.name) if isinstance(command, commands.SetUser) else None
-            details["settings"] = b"\n".join(filter(_is_no_secret, (user.settings if user else content).splitlines()))
+            settings = user.settings if user else content
+            details["settings"] = b"\n".join(filter(_is_no_secret, settings.splitlines()))
             if user and Settings.parse(content).token is not None:
                 details["token"] = b"set" if user.token else b"none"
         case commands.RemoveUser(name=b"") | commands.RevokeSecrets(name=b""):
@@ -62,7 +64,10 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
             details["event"] = b"key removed"
         case commands.ReplaceSecret():
             details["old_kept_seconds"] = b"%d" % command.keep_seconds
-            details |= {"event": b"key set"} if command.is_key else {"token": b"set"}
+            if command.is_key:
+                details["event"] = b"key set"
+            else:
+                details["token"] = b"set"
         case commands.SetQuota():
             details |= {"bytes": b"%d" % command.bytes_max, "files": b"%d" % command.files_max}
         case commands.SetRule():
@@ -219,10 +224,16 @@ class AccessControl:
         for proposal, result in zip(proposals, results, strict=True):
             author = proposal.author
             asked = proposal.commands
-            if isinstance(result.error if isinstance(result, Aborted) else result, Denied):
+            outcome = result.error if isinstance(result, Aborted) else result
+            if isinstance(outcome, Denied):
                 title = "change" if proposal.is_transaction else DECLARATIONS[type(asked[0])].title
+                if isinstance(result, Aborted):
+                    at = result.position
+                elif proposal.is_transaction:
+                    at = len(asked)  # No single command is to blame.
+                else:
+                    at = 0
                 # A reused request number can get the result of a longer transaction.
-                at = result.position if isinstance(result, Aborted) else len(asked) if proposal.is_transaction else 0
                 names = _names_in(asked[at]) if at < len(asked) else {"name": b""}
                 self._record("denied", recipient, author, request=title.encode(), **names)
             elif type(result) is int and not proposal.is_transaction:

@@ -136,7 +136,7 @@ class ChangeBatch:
         end = 0
         for recipient, proposals in self._groups:
             start = end
-            end = end + len(proposals)
+            end += len(proposals)
             try:
                 recipient.applied(proposals, results[start:end])
             except Exception as error:  # noqa: BLE001 - like `guarded`, which would cost a call for each request
@@ -152,9 +152,10 @@ class ChangeBatch:
         end = 0
         for recipient, proposals in self._groups:
             start = end
-            end = end + len(proposals)
+            end += len(proposals)
             own = results[start:end]
-            if not (rest := proposals[len(own) :]):
+            rest = proposals[len(own) :]
+            if not rest:
                 guarded(recipient, recipient.applied, proposals, own)
                 continue
             batch = ChangeBatch(self._observe)

@@ -26,9 +26,10 @@ class NewClients:
 
     def admit(self, user: Name) -> bool:
         """Count a new client if the user's allowance has room for it, and return whether it had."""
-        has_room = self._used[user] < BURST
-        self._used[user] += has_room
-        return has_room
+        if self._used[user] >= BURST:
+            return False
+        self._used[user] += 1
+        return True
 
     def tick(self) -> None:
         """Renew the allowances. Call this once a second."""

@@ -59,7 +59,9 @@ class ReplyBudget:
         self.is_exhausted = self._used_bytes > bytes_max
 
     def _limits(self) -> tuple[int, int]:
-        free_bytes = sys.maxsize if (known := self._free_bytes()) is None else known
+        free_bytes = self._free_bytes()
+        if free_bytes is None:
+            free_bytes = sys.maxsize
         return min(free_bytes // 8, BUDGET_BYTES_MAX), free_bytes * 2 // 3
 
     def shed(self, *, is_tick: bool = False) -> None:

@@ -114,7 +114,7 @@ class Service:
 
         Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces. ``config`` has the hosts for links.
         ``work_us`` is the scheduler's work clock, and ``free_bytes`` returns the free memory if that is known.
-        ``admit`` makes and accepts join tokens.
+        ``admit`` issues and accepts join tokens.
         """
         self.store: Final = backend.store
         """For reading only."""
@@ -226,7 +226,9 @@ class Service:
             if not declarations or any(each.needs_memory for each in declarations):
                 return refusal
             is_new_client = proposal.once is not None and proposal.once.number == 1
-            return OVERLOADED if is_new_client and not self._new_clients.admit(self.access.user_of(caller)) else None
+            if is_new_client and not self._new_clients.admit(self.access.user_of(caller)):
+                return OVERLOADED
+            return None
         if isinstance(refusal, NotApplied | Busy) and refusal.reason is Reason.DISK_FULL:
             if not declarations or any(each.needs_disk for each in declarations):
                 return NotApplied(Reason.DISK_FULL)
@@ -240,7 +242,8 @@ class Service:
         if size > PIECE_BYTES:
             return BUDGET_MAX + 1
         for each in proposal.commands:
-            if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
+            is_plain_write = type(each) is Write and not each.attributes and len(each.name) <= SHORT_NAME_BYTES_MAX
+            if not is_plain_write:
                 if isinstance(each, _SLOW):
                     return BUDGET_MAX + 1
                 size += metadata_bytes_in(each)
@@ -252,9 +255,11 @@ class Service:
         if isinstance(command, _BY_PREFIX):
             return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
         if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
-            pieces = 0 if isinstance(command, Copy | Rename | SetAttributes) else len(pieces_of(file.content))
+            if isinstance(command, Copy | Rename | SetAttributes):
+                return len(file.attributes)
             only_copies = isinstance(command, Append | Extend | Patch | Truncate)
-            return pieces // (_COPIED_PIECES_PER_COST if only_copies else _PIECES_PER_COST) + len(file.attributes)
+            pieces_per_cost = _COPIED_PIECES_PER_COST if only_copies else _PIECES_PER_COST
+            return len(pieces_of(file.content)) // pieces_per_cost + len(file.attributes)
         return 0
 
     def count_request(self, caller: Caller) -> Error | None:
@@ -273,7 +278,7 @@ class Service:
             proposal.author = author
             if caller.keeps_access:
                 proposal.keeps_access = True
-            commands += len(proposal.commands) or 1
+            commands += len(proposal.commands) or 1  # An empty transaction isn't free.
             for each in proposal.commands:
                 if (
                     type(each) is Write
@@ -361,8 +366,11 @@ class Service:
             return Barrier.READ
         if isinstance(query, Invite | Join):  # The store has to know of every revocation.
             return Barrier.SIGN_IN
-        is_forbidden = isinstance(query, Stop) and not self._reader.may_stop
-        return None if is_forbidden or (is_operator(caller) and not isinstance(query, Compare)) else Barrier.ADMIN
+        if isinstance(query, Stop) and not self._reader.may_stop:
+            return None  # It will be refused, whoever asks.
+        if is_operator(caller) and not isinstance(query, Compare):
+            return None
+        return Barrier.ADMIN
 
     def _observe(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
         self.logs_until_us = self.scheduler.note_replies() - self.log.least_us

@@ -82,7 +82,8 @@ def _reply(
 
 def make_set(name: Name, content: bytes) -> ChangeCall:
     """Return the call for a plain set: without flags, exptime and noreply."""
-    return ChangeCall((Proposal((Write(name, content),)),), _set_reply, False, False, content, True)
+    proposal = Proposal((Write(name, content),))
+    return ChangeCall((proposal,), _set_reply, value=content, is_set=True)
 
 
 def _set_reply(outcomes: Sequence[Outcome], clock_us: int) -> bytes:
@@ -113,10 +114,11 @@ def _cas(words: Words, now: float, max_file_bytes: int) -> Callable[[Content], C
 
 def make_get(key: bytes) -> Lookup:
     """Return the call that gets one value whose key is the name of a file."""
-    return Lookup((key,), partial(_values, (key,), False, END))
+    with_cas = False
+    return Lookup((key,), partial(_values, (key,), with_cas, END))
 
 
-def _get(with_cas: bool, words: Words, _: float) -> Call:
+def _get(words: Words, _: float, *, with_cas: bool) -> Call:
     keys = words[1:]
     if len(keys) > KEYS_MAX:
         raise BadLine(f"more than {KEYS_MAX} keys")
@@ -148,7 +150,7 @@ def _value(key: bytes, with_cas: bool, file: File) -> replies.Reply:
     return replies.with_value(b"%b %d" % (head, file.version) if with_cas else head, file)
 
 
-def _get_and_touch(with_cas: bool, words: Words, now: float) -> Call:
+def _get_and_touch(words: Words, now: float, *, with_cas: bool) -> Call:
     exptime = seconds_to_live(words[1], now)
     keys = words[2:]
     if not keys:
@@ -192,7 +194,8 @@ def _count(sign: bytes, words: Words, _: float) -> Call:
 
 def _flush_all(words: Words, now: float) -> Call:
     is_silent = words[-1] == NOREPLY
-    if len(words) > 1 + is_silent and seconds_to_live(words[1], now) > 0:
+    arguments = words[1:-1] if is_silent else words[1:]
+    if arguments and seconds_to_live(arguments[0], now) > 0:
         raise BadLine("flush_all can't be delayed")
     return _flush(0, is_silent)
 
@@ -232,10 +235,10 @@ def _stats(words: Words, _: float) -> Call:
 
 
 COMMANDS: Final[Mapping[bytes, tuple[int, int | None, Parse]]] = {
-    b"get": (2, None, partial(_get, False)),
-    b"gets": (2, None, partial(_get, True)),
-    b"gat": (2, None, partial(_get_and_touch, False)),
-    b"gats": (2, None, partial(_get_and_touch, True)),
+    b"get": (2, None, partial(_get, with_cas=False)),
+    b"gets": (2, None, partial(_get, with_cas=True)),
+    b"gat": (2, None, partial(_get_and_touch, with_cas=False)),
+    b"gats": (2, None, partial(_get_and_touch, with_cas=True)),
     b"delete": (2, 4, _delete),
     b"touch": (3, 4, _touch),
     b"incr": (3, 4, partial(_count, b"+")),

@@ -117,7 +117,9 @@ class MetaLine:
     def _head(self, head: bytes, values: Mapping[str, int]) -> bytes:
         for letter, token in self.flags.items():
             if letter == "k":
-                head += b" k" + self.key + (b" b" if "b" in self.flags else b"")
+                head += b" k" + self.key
+                if "b" in self.flags:
+                    head += b" b"
             elif letter == "O":
                 head += b" O" + token
             elif letter in values and letter in self.returned:

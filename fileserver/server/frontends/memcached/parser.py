@@ -121,7 +121,8 @@ class MemcachedParser(InputBuffer):
             self.close()
             return _OTHER_PROTOCOLS[data[start]]
         end = data.find(b"\n", start)
-        size_bytes = len(self._long_line) + (len(data) if end < 0 else end) - start
+        stop = len(data) if end < 0 else end
+        size_bytes = len(self._long_line) + stop - start
         if size_bytes >= LINE_BYTES_MAX:
             return self._stop(f"the line is longer than {LINE_BYTES_MAX} bytes")
         if end < 0:

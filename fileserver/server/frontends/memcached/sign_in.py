@@ -73,7 +73,9 @@ def classify(service: Service, caller: Caller, change: ChangeCall) -> Verdict:
     is_writable = name_in(change.proposals[0].commands[0]).startswith(access.rights(caller).write)
     if change.is_set and user and caller.author is None and not is_writable:
         return Verdict.SIGN_IN  # As a value it would be denied, so no data is at stake.
-    match = (_match_generated_token(value) or _match_any_token(value)) if len(value) <= _VALUE_BYTES_MAX else None
+    if len(value) > _VALUE_BYTES_MAX:
+        return Verdict.STORE
+    match = _match_generated_token(value) or _match_any_token(value)
     if match is None:
         return Verdict.STORE
     # The name may be misspelt. An operator's token may be that of another server, which this one can't check.

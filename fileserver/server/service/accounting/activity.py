@@ -49,7 +49,8 @@ class _Second(NamedTuple):
 
 def subject_of(request: object) -> Name | None:
     """Return the name or prefix that a request of any protocol is about. It has no other field that is safe to show."""
-    for part in getattr(request, "commands", None) or (request,):
+    parts = getattr(request, "commands", None) or (request,)
+    for part in parts:
         for field in ("name", "prefix", "names"):
             if (found := getattr(part, field, None)) is not None:
                 name: Name = found if isinstance(found, bytes) else next(iter(found), b"")
@@ -93,7 +94,9 @@ class Activity:
         if work and (user := self._access.user_of(caller)):
             self._access.counts.reads[user] += tally.reads
             self._access.counts.changes[user] += tally.changes
-        if (work or tally.others or tally.size_bytes) and tally.protocol != RELAYED and (work or not tally.is_observer):
+        is_active = work or tally.others or tally.size_bytes
+        only_observes = tally.is_observer and not work
+        if is_active and not only_observes and tally.protocol != RELAYED:
             who = self.who(caller)
             self._seconds[-1].clients.add(who, work + tally.others, tally.size_bytes, tally.refusals)
             if tally.lease in self._store.locks.leases:
@@ -158,7 +161,9 @@ class Activity:
         user = self._access.user_of(caller)
         author = caller.author
         protocol = caller.tally.protocol
-        name = b"" if user or author is None or protocol == RELAYED else author.name
+        name = b""
+        if not user and author is not None and protocol != RELAYED:
+            name = author.name
         return Who(_text(user), _text(name), caller.address, protocol)
 
     # The answer
@@ -195,8 +200,10 @@ class Activity:
         for caller in self._callers:
             tally = caller.tally
             if tally.is_watching or not (tally.is_observer or tally.protocol == RELAYED):
-                connections[who := self.who(caller)] += 1
-                watches[who] += tally.is_watching
+                who = self.who(caller)
+                connections[who] += 1
+                if tally.is_watching:
+                    watches[who] += 1
         leases: dict[Who, dict[str, int]] = {}
         table = self._store.locks
         for lease, who in self._holders.items():

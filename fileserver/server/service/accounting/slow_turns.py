@@ -43,9 +43,12 @@ class SlowTurns:
     def note_applied(self, proposals: Sequence[Proposal]) -> None:
         """Blame a batch for the time since the previous one, and name the proposal that looks most expensive."""
         now_us = self._work_us()
-        if now_us - self._applied_us >= self._suspect_us and (candidates := [it for it in proposals if it.commands]):
-            worst = max(candidates, key=lambda it: (len(it.commands), type(it.commands[-1]) is not Write))
-            self.note(worst.commands[-1], worst.author, now_us - self._applied_us)
+        spent_us = now_us - self._applied_us
+        if spent_us >= self._suspect_us:
+            candidates = [proposal for proposal in proposals if proposal.commands]
+            if candidates:
+                worst = max(candidates, key=lambda each: (len(each.commands), type(each.commands[-1]) is not Write))
+                self.note(worst.commands[-1], worst.author, spent_us)
         self._applied_us = now_us
 
     def check(self) -> None:

@@ -45,24 +45,40 @@ class Digester:
         digests = []
         work = 0.0
         for block in _blocks(file.content):
+            if file.size <= TINY_BYTES_MAX:  # Such content stands in for its own digest.
+                return (yield from _load_block(block, load))
             parts = [digest_of(it) if isinstance(it, bytes) else (*it.blob.id, it.start, it.end) for it in block]
-            if file.size <= TINY_BYTES_MAX or (digest := self._known.get(key := digest_of(b"%a" % parts))) is None:
-                loaded: list[bytes] = []
-                for piece in block:
-                    if (more := [piece] if isinstance(piece, bytes) else (yield from load(piece))) is None:
-                        return None
-                    loaded += more
-                if file.size <= TINY_BYTES_MAX:
-                    return b"".join(loaded)
+            key = digest_of(b"%a" % parts)
+            digest = self._known.get(key)
+            if digest is None:
+                data = yield from _load_block(block, load)
+                if data is None:
+                    return None
                 if len(self._known) >= _REMEMBERED_MAX:
                     self._known.clear()
-                digest = self._known[key] = digest_of(b"".join(loaded))
+                digest = digest_of(data)
+                self._known[key] = digest
                 work += 1
             digests.append(digest)
-            if (work := work + 0.1) >= _STEP_BLOCKS:  # Looking up a block takes a tenth of the time.
+            work += 0.1  # Looking up a block takes a tenth of the time.
+            if work >= _STEP_BLOCKS:
                 work = 0
                 yield FilePage([], 0)
         return b"".join(digests)
+
+
+def _load_block(block: list[Piece], load: Load) -> Generator[None, None, bytes | None]:
+    """Return the bytes of a block, or None if some of them can't be read."""
+    loaded = []
+    for piece in block:
+        if isinstance(piece, bytes):
+            loaded.append(piece)
+            continue
+        more = yield from load(piece)
+        if more is None:
+            return None
+        loaded += more
+    return b"".join(loaded)
 
 
 def _blocks(content: Content) -> Iterator[list[Piece]]:
@@ -72,9 +88,10 @@ def _blocks(content: Content) -> Iterator[list[Piece]]:
     for piece in pieces_of(content):
         start = 0
         while start < len(piece):
-            block.append(part := piece[start : start + room])
-            start = start + len(part)
-            room = room - len(part)
+            part = piece[start : start + room]
+            block.append(part)
+            start += len(part)
+            room -= len(part)
             if not room:
                 yield block
                 block = []

@@ -46,7 +46,10 @@ class KeptStreams:
     def versions(self, query: ListVersions) -> Pages:
         """List the versions of one file."""
         count = yield from self._pages(readable_versions(self._store, query.name, query.before), query.limit)
-        return NOT_FOUND if not count and query.limit != 0 and query.before == VERSION_MAX else None
+        is_first_page = query.before == VERSION_MAX
+        if is_first_page and not count and query.limit != 0:
+            return NOT_FOUND
+        return None
 
     def all_versions(self, query: ListAllVersions) -> Pages:
         """List the versions of many files."""
@@ -59,7 +62,8 @@ class KeptStreams:
     def _pages(self, steps: Iterator[Version | None], limit: int | None) -> Generator[VersionPage, None, int]:
         """Yield versions up to a limit, and return their number."""
         count = 0
-        limit = VERSION_MAX if limit is None else limit
+        if limit is None:
+            limit = VERSION_MAX
         while count < limit and (some := self._scheduler.take(steps, min(_STEPS, limit - count + 1))):
             versions = [self._dated(each) for each in some if each is not None][: limit - count]
             count += len(versions)
@@ -89,10 +93,14 @@ class KeptStreams:
             files, start = past.page(self._prefixes, start, at, _STEPS, query.prefix if query.with_folders else None)
             del files[left:]
             left -= len(files)
-            start = start if left else None
+            if not left:
+                start = None
             # Versions may have been removed between two pages. Gaps never close, so one more check is enough.
-            if start is None and isinstance(when, int) and (gone := past.unknown(self._prefixes, at)):
-                return gone
+            is_finished = start is None
+            if is_finished and isinstance(when, int):
+                gone = past.unknown(self._prefixes, at)
+                if gone:
+                    return gone
             self._charge(2 * _STEPS)
             yield FilePage([(name, store.dated(file)) for name, file in files], self._clock_us)
         return None
@@ -111,7 +119,7 @@ class KeptStreams:
         if gaps is None:
             is_now = not is_date and when == store.version
             return FoundInstant(Instant(store.version, store.date_us)) if is_now else Gone(store.version)
-        if any(start[is_date] <= when < end[is_date] for start, end in gaps):
+        if any(_is_between(when, start, end, is_date=is_date) for start, end in gaps):
             return Gone(max(gap.end.version for gap in gaps))
         last = yield from self._last_change([gap.end for gap in gaps], when, is_date=is_date)
         return past.unknown(self._prefixes, last.version, is_prefix=query.is_prefix) or FoundInstant(last)
@@ -123,7 +131,7 @@ class KeptStreams:
         edges = [edge for _, gap in (*named, *nameless) for edge in gap]
         last = yield from self._last_change(edges, when, is_date=is_date)
         for _, (start, end) in nameless:
-            if start[is_date] <= when < end[is_date] and end.version <= last.version:
+            if _is_between(when, start, end, is_date=is_date) and end.version <= last.version:
                 return Gone(end.version)  # A date before the rule must not pass for the state in which the rule began.
         unknown = None
         for result in past.unknown_files(self._prefixes, last.version):
@@ -134,7 +142,7 @@ class KeptStreams:
 
     def _last_change(self, edges: list[Instant], when: int, *, is_date: bool) -> Generator[VersionPage, None, Instant]:
         """Search the rows and the edges of gaps for the last change up to a version or a date."""
-        last = max((edge for edge in edges if edge[is_date] <= when), default=BEGINNING)
+        last = max((edge for edge in edges if _position(edge, is_date=is_date) <= when), default=BEGINNING)
         for found in Past(self._store).changes_up_to(self._prefixes, when, is_date=is_date):
             last = max(last, found)
             self._charge(_STEPS)
@@ -169,3 +177,12 @@ class KeptStreams:
     def _with_usage(self, rule: KeepRule) -> KeepRule:
         versions, size = self._store.kept.usage(rule.prefix) if rule.prefix.startswith(self._prefixes) else (0, 0)
         return rule._replace(kept_versions=versions, kept_bytes=size)
+
+
+def _position(instant: Instant, *, is_date: bool) -> int:
+    """Return the date or the version of an instant, whichever the query uses."""
+    return instant.date_us if is_date else instant.version
+
+
+def _is_between(when: int, start: Instant, end: Instant, *, is_date: bool) -> bool:
+    return _position(start, is_date=is_date) <= when < _position(end, is_date=is_date)

@@ -134,9 +134,14 @@ class Reader:
                 assert_never(query)
 
     def _get_status(self, caller: Caller, query: queries.GetStatus) -> answers.Status:
-        whole = self._status = self._status or answers.Status(self._backend.status())
-        status = whole if self._access.rights(caller).has_all else answers.Status(public_part(whole.values))
-        return answers.Status({**status.values, **self._backend.directory_status()}) if query.with_directory else status
+        if self._status is None:
+            self._status = answers.Status(self._backend.status())
+        status = self._status
+        if not self._access.rights(caller).has_all:
+            status = answers.Status(public_part(status.values))
+        if query.with_directory:
+            status = answers.Status({**status.values, **self._backend.directory_status()})
+        return status
 
     def forget_status(self) -> None:
         """Compute the status anew for the next query. Those of one barrier share it, since thousands may ask."""
@@ -155,9 +160,11 @@ class Reader:
             return NotApplied(Reason.CATCHING_UP)
         file = store.table.get(name)
         if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
-            if not self._access.may_use_public(caller, GET, name) or version not in (None, file and file.version):
+            wants_current = version is None or (file is not None and version == file.version)
+            if not self._access.may_use_public(caller, GET, name) or not wants_current:
                 return self._access.deny(caller, title, name)
-            file = file and store.buckets.public_view(name, file)
+            if file is not None:
+                file = store.buckets.public_view(name, file)
         if version is not None and (file is None or file.version != version):
             return self.read_past(name, version, with_content=with_content)
         if file is None:
@@ -274,7 +281,9 @@ class Reader:
             if error := self._past.nonexistent(version.version):
                 return error
             found = self._past.file(name, version.version, with_content=with_content)
-            return Contents(found, self._backend.clock_us()) if isinstance(found, File) else found or NOT_FOUND
+            if isinstance(found, File):
+                return Contents(found, self._backend.clock_us())
+            return found or NOT_FOUND
         if file := self._past.version(name, version, with_content=with_content):
             return Contents(file, self._backend.clock_us())
         if self._store.is_purged(name, version):
@@ -288,11 +297,14 @@ class Reader:
         return NOT_FOUND if file is None else Contents(file, event.clock_us)
 
     def _read_entry(self, caller: Caller, version: int) -> answers.EventContent | Error:
-        event = IMPORTING if self._store.unfinished_import is not None else self._event(version)
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        event = self._event(version)
         if not isinstance(event, Event):
             return event
-        is_readable = event.name.startswith(self._access.rights(caller).read)
-        return answers.EventContent(event) if is_readable else self._access.deny(caller, "entry", event.name)
+        if not event.name.startswith(self._access.rights(caller).read):
+            return self._access.deny(caller, "entry", event.name)
+        return answers.EventContent(event)
 
     def _event(self, version: int) -> Event | Error:
         history = self._store.history
@@ -301,7 +313,9 @@ class Reader:
         if version < history.first_with_content:
             return Gone(history.first_with_content)
         event = history.change(version)
-        return Gone(version + 1) if event.content is None or self._store.is_purged(event.name, version) else event
+        if event.content is None or self._store.is_purged(event.name, version):
+            return Gone(version + 1)
+        return event
 
     # Administration
 
@@ -315,7 +329,8 @@ class Reader:
         for start in range(0, len(users), _PAGE_USERS):
             page = users[start : start + _PAGE_USERS]
             page = [user for user in page if user.name == own_name or rights.cover(user.permissions)]
-            is_denied &= not page
+            if page:
+                is_denied = False
             if isinstance(query, queries.ListSecrets):
                 yield answers.Status({user.name.decode(errors="replace"): self._secrets_of(user) for user in page})
             elif query.is_complete:
@@ -400,7 +415,9 @@ class Reader:
             return Invalid(Reason.MAY_NOT_STOP)
         if not self._access.rights(caller).has_all:
             return self._access.deny(caller, _TITLES[type(request)])
-        error = None if isinstance(request, Stop) else self._backend.administer(request)
+        if isinstance(request, Stop):
+            return None  # The front end stops the server once it has replied.
+        error = self._backend.administer(request)
         if error is None and isinstance(request, ChangeMembers):
             self._access.record(caller, "members requested", members=request.document)
         return error

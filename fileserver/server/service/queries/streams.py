@@ -215,7 +215,7 @@ class Streams:
         left = self._store.files if query.limit is None else query.limit
         # A page without a start repeats its prefix there, which as a path may come after some of its files.
         start = b"" if query.start == query.prefix else query.start
-        cost = ITEM_COST * (_DETAILS_COST if query.with_details else 1)
+        cost = ITEM_COST * _DETAILS_COST if query.with_details else ITEM_COST
         items = PAGE_ITEMS // _DETAILS_COST if query.with_details else PAGE_ITEMS
         readable = self._access.rights(caller).read
         public_view = self._store.buckets.public_view
@@ -341,7 +341,9 @@ class Streams:
         """
         lost = set()
         for name, file in files:
-            for extent in () if type(file.content) is bytes else extents_of(file.content):
+            if type(file.content) is bytes:
+                continue
+            for extent in extents_of(file.content):
                 if extent.blob.is_in_memory:
                     continue
                 if (yield from self._load(caller, extent)) is None:
@@ -382,7 +384,10 @@ def _outcome_of(begin: Callable[[Callable[[_T], None]], None], caller: Caller) -
 def _joined(caller: Caller, lines: Iterator[bytes]) -> Generator[None, None, bytes]:
     """Collect lines, and end the turn after each page of them."""
     pages = []
-    while len(page := [*islice(lines, PAGE_ITEMS)]) == PAGE_ITEMS:
+    while True:
+        page = [*islice(lines, PAGE_ITEMS)]
+        if len(page) < PAGE_ITEMS:
+            break
         pages += page
         caller.account.cost += ITEM_COST * PAGE_ITEMS
         caller.resume()

@@ -167,7 +167,8 @@ class Watches:
             return WatchProgress(
                 max(watch.next_version - 1, self._indexed_version if watch in watch.topic.waiting else 0)
             )
-        if isinstance(readable := self._readable(watch), Error):
+        readable = self._readable(watch)
+        if isinstance(readable, Error):
             return readable
         version = self._store.version if watch.awaited is None else watch.awaited
         if watch.awaited is None:
@@ -212,7 +213,8 @@ class Watches:
                         watch.open_commit = self._store.history.transactions.end_of(event.version)
                     events.append(event)
                     watch.last_sent = event.version
-                    size += event.size if watch.with_content else 0
+                    if watch.with_content:
+                        size += event.size
                     if size >= PAGE_BYTES:
                         break
         if watch.open_commit and watch.open_commit <= self._position(watch):
@@ -225,7 +227,8 @@ class Watches:
     def _amendments(self, watch: Subscription, count: int) -> list[Amendment] | Error:
         if (amendments := self._store.amendments.since(count)) is None:
             return Gone(self._store.version + 1)
-        if isinstance(prefixes := self._readable(watch), Error):
+        prefixes = self._readable(watch)
+        if isinstance(prefixes, Error):
             return prefixes
         watch.amendments = self._store.amendments.count
         return [each for each in amendments if each.name.startswith(prefixes)]

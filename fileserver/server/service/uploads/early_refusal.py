@@ -31,7 +31,9 @@ def exceeds_quota(
     if isinstance(command, ImportFile | ImportVersion | Compact):
         return False
     for quota in store.table.quotas.applying_to(command.name):
-        needed = size + (0 if staging is None else _reserved_bytes(store, quota.prefix, command.name, staging))
+        needed = size
+        if staging is not None:
+            needed += _reserved_bytes(store, quota.prefix, command.name, staging)
         if is_in_transaction:
             if quota.bytes_max and needed > max(quota.bytes_max, quota.used_bytes + quota.unused_bytes):
                 return True

@@ -117,7 +117,8 @@ class PieceQueue:
         self._chunks = []
         self._chunks_bytes = 0
         is_record = isinstance(self._command, ImportVersion) and has_undo_record(self._command.details)
-        if self._command is not None and size > PIECE_BYTES and not (is_record and not self.loose_bytes):
+        begins_record = is_record and not self.loose_bytes
+        if self._command is not None and size > PIECE_BYTES and not begins_record:
             self.sealable_bytes += len(data)
             pieces.append(QueuedPiece(data, self._command, max(size, self._announced_size), is_last))
             return

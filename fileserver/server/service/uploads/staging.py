@@ -362,7 +362,8 @@ class Staging:
             self.give_up(STAGING_LOST)
         if not self._pieces.is_discarded:
             self._refuse_early(step.piece)
-        if isinstance(command := proposals[0].commands[0], StageBlob):
+        command = proposals[0].commands[0]
+        if isinstance(command, StageBlob):
             self._send_blob(command, results[0], step)
         self._update()
 
