@@ -60,7 +60,8 @@ class BlobFile:
 
 
 def _blocks_in(data: bytearray, first: int) -> dict[int, memoryview]:
-    view, starts = memoryview(data), range(0, len(data), BLOCK_BYTES)
+    view = memoryview(data)
+    starts = range(0, len(data), BLOCK_BYTES)
     return {number: view[at : at + BLOCK_BYTES] for number, at in enumerate(starts, first)}
 
 

@@ -64,10 +64,12 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     rest = RestApi(
         config, server_id, upstreams, guard, probes.answer, encryption.dialling("client") if encryption else None
     )
-    limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
+    limits = ConnectionLimits.of(config)
+    tls = encryption.ports if encryption else {}
     logs = ExitStack()
     ledger = Ledger(partial(_report, writer), logs.enter_context(request_log(Path(blobs).parent, config)))
-    budget, turns = Budget(), Turns()
+    budget = Budget()
+    turns = Turns()
     http_port = Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS)
     s3 = S3Api(config, s3_upstreams(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
     s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS)

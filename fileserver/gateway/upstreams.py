@@ -82,7 +82,8 @@ class _Sender:
     def user(self) -> str:
         """Return the principal's user. A name beside a token counts only once the server has accepted that token."""
         if self._claimed_user and self.counted.servers.has_greeted:
-            self._user, self._claimed_user = self._claimed_user.decode("utf-8", "backslashreplace"), None
+            self._user = self._claimed_user.decode("utf-8", "backslashreplace")
+            self._claimed_user = None
         return self._user
 
     def retire(self) -> None:
@@ -158,7 +159,8 @@ class Upstream:
         return self._session().upload(commands, size, with_trailer=with_trailer, author=self.author)
 
     def _session(self) -> Session:
-        session, self._next = self._next, self._sender.uncounted
+        session = self._next
+        self._next = self._sender.uncounted
         return session
 
 
@@ -191,7 +193,8 @@ class Upstreams:
             sender.retire()
         if sender is None or sender.is_retired:
             sender = self._new_sender(principal)
-        self._senders[principal], sender.was_used = sender, True  # The least recently used one comes first.
+        self._senders[principal] = sender
+        sender.was_used = True  # The least recently used one comes first.
         if len(self._senders) > _SENDERS_MAX:
             self._senders.pop(next(iter(self._senders))).retire()
         self._timer = self._timer or asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)

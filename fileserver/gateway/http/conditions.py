@@ -107,6 +107,7 @@ def requested_range(headers: Mapping[str, str], file: File, etag: str) -> tuple[
     first = max(file.size - int(suffix), 0) if suffix else int(first_text)
     end = min(int(last_text or file.size) + 1, file.size)
     if first >= end:
-        why, content_range = f"the file has {file.size} bytes", {"Content-Range": f"bytes */{file.size}"}
+        why = f"the file has {file.size} bytes"
+        content_range = {"Content-Range": f"bytes */{file.size}"}
         raise Problem(HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE, why, content_range)
     return first, end - first

@@ -140,13 +140,17 @@ class Connection(asyncio.Protocol):
             self._handshake.end()
             if self._handshake.lacks_tls:
                 self._parser.stop(Problem(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS))
-        self._transport, about = cast("asyncio.Transport", transport), transport.get_extra_info
+        self._transport = cast("asyncio.Transport", transport)
+        about = transport.get_extra_info
         self._transport.set_write_buffer_limits(_UNSENT_BYTES)
-        shared, limits, client = self._shared, self._shared.limits, about("socket")
+        shared = self._shared
+        limits = self._shared.limits
+        client = about("socket")
         if sys.platform == "linux":  # Let the kernel end a connection whose client leaves a response unread.
             unread_ms = min(round(limits.unread_seconds * 1000), _TCP_TIMEOUT_MS_MAX)
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unread_ms)
-        address, machine = (about("peername") or ("",))[0], other_machine(client)
+        address = (about("peername") or ("",))[0]
+        machine = other_machine(client)
         self._client = _Client(address, machine, user_of(about("peercert") or {}), about("ssl_object") is not None)
         if not limits.is_full(machine) or any(each.gives_way_to(machine) for each in shared.connections):
             limits.add(machine)
@@ -157,7 +161,8 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""
-        parser, was_in_head = self._parser, self._parser.is_in_head
+        parser = self._parser
+        was_in_head = self._parser.is_in_head
         self._uncounted_bytes += len(data)
         self._parse(data)
         if parser.requests or parser.failure or (parser.is_in_head and not was_in_head):
@@ -291,7 +296,8 @@ class Connection(asyncio.Protocol):
 
     def _hold(self, admitted_bytes: int, stalled_bytes: int) -> None:
         self._user = self._request.user() if self._request else self._user
-        self._admitted_bytes, self._stalled_bytes = admitted_bytes, stalled_bytes
+        self._admitted_bytes = admitted_bytes
+        self._stalled_bytes = stalled_bytes
         self._shared.budget.hold(self, self._user, max(admitted_bytes, stalled_bytes))
 
     def _check_transfer(self) -> None:
@@ -325,7 +331,8 @@ class Connection(asyncio.Protocol):
             (self._transport.resume_reading if is_wanted else self._transport.pause_reading)()
 
     def _wake(self) -> None:
-        waiters, self._waiters = self._waiters, []
+        waiters = self._waiters
+        self._waiters = []
         for waiter in waiters:
             if not waiter.done():
                 waiter.set_result(None)
@@ -357,7 +364,8 @@ class Connection(asyncio.Protocol):
                 self._deadline = math.inf
                 self._body_us += int((monotonic() - began) * 1e6)
         data = b"".join(body.pieces)  # A copy costs less than passing each piece through the API.
-        body.pieces, body.size_bytes = [], 0
+        body.pieces = []
+        body.size_bytes = 0
         if not self._is_reading:
             self._parse()
         return data
@@ -376,7 +384,8 @@ class Connection(asyncio.Protocol):
         Many clients read no response before they have sent everything, and closing the socket could destroy it.
         """
         self._parser.stop(Problem(HTTPStatus.BAD_REQUEST, "the connection is closing"))
-        self._state, self._deadline = _State.ANSWERING, math.inf
+        self._state = _State.ANSWERING
+        self._deadline = math.inf
         self._parse()
         if self._transport.can_write_eof() and not self._transport.is_closing():
             with suppress(OSError):
@@ -395,7 +404,8 @@ class Connection(asyncio.Protocol):
         return None if self._is_probe() else self._state
 
     async def _serve(self) -> None:
-        shared, parser = self._shared, self._parser
+        shared = self._shared
+        parser = self._parser
         try:
             while not self._is_last:
                 if parser.requests:
@@ -453,7 +463,8 @@ class Connection(asyncio.Protocol):
 
     def _begin_waiting(self) -> dict[Connection, None]:
         """Join one of the queues of waiting connections, and return that queue."""
-        shared, limits = self._shared, self._shared.limits
+        shared = self._shared
+        limits = self._shared.limits
         waiting = shared.in_head if self._parser.is_in_head else shared.idle
         if len(waiting) >= limits.waiting_max:
             oldest = next(iter(waiting))
@@ -462,22 +473,30 @@ class Connection(asyncio.Protocol):
         waiting[self] = None
         seconds = limits.head_seconds if self._parser.is_in_head else limits.idle_seconds
         is_welcome = self._is_admitted and not self._is_spare
-        self._state, self._deadline = _State.WAITING, monotonic() + (seconds if is_welcome else LINGER_SECONDS)
+        self._state = _State.WAITING
+        self._deadline = monotonic() + (seconds if is_welcome else LINGER_SECONDS)
         return waiting
 
     async def _answer(self, head: Head) -> None:
-        shared, began_ns, (address, _, user, is_encrypted) = self._shared, monotonic_ns(), self._client
+        shared = self._shared
+        began_ns = monotonic_ns()
+        address, _, user, is_encrypted = self._client
         method, path, query, headers, repeated, _, _, body = head
-        receive, admit = partial(self._receive, body), self._admit
-        trailers, has_arrived = body.trailers, body.is_complete
+        receive = partial(self._receive, body)
+        admit = self._admit
+        trailers = body.trailers
+        has_arrived = body.is_complete
         request = Request(
             method, path, query, headers, receive, address, user, is_encrypted, trailers, has_arrived, repeated, admit
         )
-        self._state, self._deadline = _State.ANSWERING, math.inf
+        self._state = _State.ANSWERING
+        self._deadline = math.inf
         if self._admitted_bytes:  # With TLS, the end of the last response is known only now.
             self._check_transfer()
         shared.counts.active += 1
-        self._request, self._uncounted_requests, self._request_bytes = request, 1, 0
+        self._request = request
+        self._uncounted_requests = 1
+        self._request_bytes = 0
         status = waited_us = self._body_us = 0
         try:
             try:
@@ -494,7 +513,8 @@ class Connection(asyncio.Protocol):
                     self._admit(size_bytes)
             except Exception as error:  # noqa: BLE001 - the API knows what to say
                 response = shared.api.error_response(error, request)
-            status, waited_us = response.status, (monotonic_ns() - began_ns) // 1000
+            status = response.status
+            waited_us = (monotonic_ns() - began_ns) // 1000
             shared.counts.add(method, status, waited_us)
             waited_us = max(waited_us - self._body_us, 0)
             await self._send(head, response)
@@ -516,7 +536,8 @@ class Connection(asyncio.Protocol):
             await self._linger(LINGER_SECONDS if request.is_unauthenticated or is_silent else REQUEST_SECONDS)
 
     async def _send(self, head: Head, response: Response) -> None:
-        body, content = head.body, response.body
+        body = head.body
+        content = response.body
         if not body.is_complete:
             if not body.awaits_continue and body.missing_bytes <= UNAUTHENTICATED_BYTES_MAX:
                 await self._skip(body)
@@ -539,12 +560,15 @@ class Connection(asyncio.Protocol):
             if has_body:
                 await self._stream(content, None if is_unsized else int(length_of(response) or 0), is_chunked)
         finally:
-            self._state, self._deadline = _State.ANSWERING, math.inf
+            self._state = _State.ANSWERING
+            self._deadline = math.inf
             await content.aclose()
 
     async def _stream(self, content: Pieces, size: int | None, is_chunked: bool) -> None:
         """Send a body. If it fails or has another size than announced, cut the connection, so that the client knows."""
-        self._state, sent_bytes, turn_ends_at = _State.STREAMING, 0, _TURN_BYTES
+        self._state = _State.STREAMING
+        sent_bytes = 0
+        turn_ends_at = _TURN_BYTES
         if ends_by_closing := size is None and not is_chunked:
             self._reset_on_close(is_on=True)
         try:

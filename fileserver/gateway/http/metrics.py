@@ -41,7 +41,8 @@ class RequestCounts:
 
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics."""
-        prefix, over = f"quintet_{self.label}", f"over {self._protocol}"
+        prefix = f"quintet_{self.label}"
+        over = f"over {self._protocol}"
         responses = CounterMetricFamily(f"{prefix}_responses", f"Responses {over}.", labels=["method", "code"])
         for (method, code), count in self._responses.items():
             responses.add_metric([method, str(code)], count)

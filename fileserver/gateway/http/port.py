@@ -24,7 +24,8 @@ async def serve_port(
     shared: Shared, tls: TlsPort | None, listeners: Sequence[socket.socket], stop: asyncio.Event, last_seconds: float
 ) -> None:
     """Serve an API until ``stop`` is set. Then close the sockets, and give requests ``last_seconds`` to finish."""
-    loop, connections = asyncio.get_running_loop(), shared.connections
+    loop = asyncio.get_running_loop()
+    connections = shared.connections
     with ExitStack() as accepting:
         accepting.callback(asyncio.create_task(keep_running(partial(_check_deadlines, shared), asyncio.sleep)).cancel)
         if tls is None:

@@ -88,7 +88,8 @@ class HttpsAcceptor:
                 self._begin(self._serve_client(accepted))
 
     async def _serve_client(self, client: socket.socket) -> None:
-        limits, address = self._limits, other_machine(client)
+        limits = self._limits
+        address = other_machine(client)
         is_over_limit = limits.is_full(address)
         if is_over_limit and len(self._over_limit) >= REFUSALS_MAX:
             client.close()

@@ -61,12 +61,14 @@ class Turns:
 
     def _has_time(self) -> bool:
         if monotonic() > self._slice_ends_at and not self._has_slice:
-            self._slice_ends_at, self._has_slice = monotonic() + SLICE_SECONDS, True
+            self._slice_ends_at = monotonic() + SLICE_SECONDS
+            self._has_slice = True
             self._ending = self._ending or asyncio.get_running_loop().call_soon(self._end_turn)
         return monotonic() <= self._slice_ends_at
 
     def _end_turn(self) -> None:
-        self._has_slice, self._ending = False, None
+        self._has_slice = False
+        self._ending = None
         if self._is_crowded:
             for queue in [self._late] if self._late else self._queues.values():
                 for _ in range(min(len(queue), _WOKEN_MAX)):

@@ -66,7 +66,8 @@ class RestApi:
         self._guard: Final = guard
         self._probe: Final = probe
         self._authenticator: Final = Authenticator(upstreams)
-        page, size_max = PageFiles(), config.max_file_bytes
+        page = PageFiles()
+        size_max = config.max_file_bytes
         self._routes: Final[dict[str, dict[str, Handler]]] = {
             "/files": {**_readable(lists.list_files), "DELETE": folders.delete},
             "/files/*": {
@@ -108,7 +109,9 @@ class RestApi:
 
     async def handle(self, request: Request) -> Response:
         """See `Api`."""
-        method, path, headers = request.method, path_of_url(request), request.headers
+        method = request.method
+        path = path_of_url(request)
+        headers = request.headers
         await self._guard.check(partial(self._guard.origins.refusal, method, path, headers))
         if method in ("MOVE", "COPY"):
             await self._guard.check(partial(self._destination_refusal, request), HTTPStatus.BAD_REQUEST)
@@ -156,7 +159,9 @@ class RestApi:
         """Return the origin of a request from the page of one of the cluster's servers; None for any other request."""
         if "origin" not in request.headers:
             return None
-        origins, origin, host = self._guard.origins, request.headers["origin"], request.headers.get("host", "")
+        origins = self._guard.origins
+        origin = request.headers["origin"]
+        host = request.headers.get("host", "")
         return origin if origin and origins.is_own(origin, host) and not origins.host_refusal(host) else None
 
     def _finished(self, response: Response, request: Request | None) -> Response:

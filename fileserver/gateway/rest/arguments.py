@@ -147,7 +147,8 @@ def may_overwrite(request: Request) -> bool:
 
 def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:
     """Return the seconds in ``Expires-In`` or ``expires_in``; 0 means never, and None that neither is given."""
-    in_header, in_query = header_number(request, "Expires-In"), number(given, "expires_in")
+    in_header = header_number(request, "Expires-In")
+    in_query = number(given, "expires_in")
     if max(in_header or 0, in_query or 0) > MAX_EXPTIME_SECONDS:
         raise Problem(HTTPStatus.BAD_REQUEST, f"the expiry is more than {MAX_EXPTIME_SECONDS} seconds from now")
     return in_query if in_header is None else in_header

@@ -67,9 +67,12 @@ class ZipWriter:
         """
         header = _local_header(entry, 0, is_streamed=True)
         yield header
-        deflater, crc, stored_bytes = zlib.compressobj(0, wbits=-zlib.MAX_WBITS), 0, 0
+        deflater = zlib.compressobj(0, wbits=-zlib.MAX_WBITS)
+        crc = 0
+        stored_bytes = 0
         async for chunk in chunks:
-            crc, stored = zlib.crc32(chunk, crc), deflater.compress(chunk)
+            crc = zlib.crc32(chunk, crc)
+            stored = deflater.compress(chunk)
             stored_bytes += len(stored)
             yield stored
         rest = deflater.flush()
@@ -82,7 +85,9 @@ class ZipWriter:
 
     def _register(self, entry: ZipMember, crc: int, stored_bytes: int, record_bytes: int, *, is_streamed: bool) -> None:
         """Add the entry that has just been written to the central directory."""
-        size, offset, extra = entry.size, self._offset, _timestamp(entry)
+        size = entry.size
+        offset = self._offset
+        extra = _timestamp(entry)
         is_zip64 = max(size, stored_bytes, offset) >= _ZIP64_BYTES
         if is_zip64:
             extra += pack("<HHQQQ", 1, 24, size, stored_bytes, offset)
@@ -100,7 +105,9 @@ class ZipWriter:
 
     def finish(self) -> Iterator[bytes]:
         """Yield the central directory and the end of the archive."""
-        entries, offset, size = self._entries, self._offset, self._directory.tell()
+        entries = self._entries
+        offset = self._offset
+        size = self._directory.tell()
         self._directory.seek(0)
         while chunk := self._directory.read(_CHUNK_BYTES):
             yield chunk
@@ -109,12 +116,15 @@ class ZipWriter:
                 "<4sQHHIIQQQQ", b"PK\6\6", 44, _MADE_ON_UNIX, _ZIP64_VERSION, 0, 0, entries, entries, size, offset
             )
             yield pack("<4sIQI", b"PK\6\7", 0, offset + size, 1)
-            entries, offset, size = _MAX_16, _MAX_32, _MAX_32
+            entries = _MAX_16
+            offset = _MAX_32
+            size = _MAX_32
         yield pack("<4sHHHHIIH", b"PK\5\6", 0, 0, entries, entries, size, offset, 0)
 
 
 def _local_header(entry: ZipMember, crc: int, *, is_streamed: bool) -> bytes:
-    size, extra = 0 if is_streamed else entry.size, _timestamp(entry)
+    size = 0 if is_streamed else entry.size
+    extra = _timestamp(entry)
     is_zip64 = entry.size >= _ZIP64_BYTES
     if is_zip64:
         extra += pack("<HHQQ", 1, 16, size, size)

@@ -83,7 +83,9 @@ class S3Api:
 
     async def handle(self, request: Request) -> Response:
         """See `Api`."""
-        method, raw_query, headers = request.method, request.raw_query, request.headers
+        method = request.method
+        raw_query = request.raw_query
+        headers = request.headers
         if not is_foreign_to_s3(method, raw_query, headers):
             # Probes may name any host, such as that of a container, and reveal nothing about files.
             is_probe = is_minio_probe(method, request.raw_path, raw_query, headers)
@@ -91,7 +93,8 @@ class S3Api:
                 return await self._probe(request)
             return await self._answer(request)
         # A browser shows its certificate whichever page has caused the request.
-        request.is_from_other_site, request.certified_user = True, b""
+        request.is_from_other_site = True
+        request.certified_user = b""
         try:
             response = await self._answer(request)
         except Exception as error:  # noqa: BLE001 - the page has to be able to read any error
@@ -100,7 +103,8 @@ class S3Api:
         return response
 
     async def _answer(self, request: Request) -> Response:
-        origins, host = self._guard.origins, request.headers.get("host", "")
+        origins = self._guard.origins
+        host = request.headers.get("host", "")
         await self._guard.check(partial(origins.s3_host_refusal, host))
         if bucket := origins.bucket_in(host):
             if not _is_bucket(bucket):

@@ -117,7 +117,8 @@ class Authenticator:
         except S3Error:
             for old in key.old_keys:
                 with suppress(S3Error):
-                    chunks, key = signature.verify(request, old.secret), old
+                    chunks = signature.verify(request, old.secret)
+                    key = old
                     break
             else:
                 raise

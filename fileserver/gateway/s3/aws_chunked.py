@@ -30,7 +30,8 @@ class ChunkDecoder:
 
     def feed(self, data: bytes) -> bytes:
         """Return the content in the next piece of the body."""
-        pieces, at = [], 0
+        pieces = []
+        at = 0
         while at < len(data):
             if self._left_bytes:
                 piece = data[at : at + self._left_bytes]
@@ -46,7 +47,9 @@ class ChunkDecoder:
                 raise _malformed("a line is too long")
             if end < 0:
                 break
-            line, self._line, at = self._line, b"", end + 1
+            line = self._line
+            self._line = b""
+            at = end + 1
             self._take_line(line.decode("latin-1"))
         return b"".join(pieces)
 
@@ -73,7 +76,9 @@ class ChunkDecoder:
                 raise _malformed("a chunk is longer than its size says")
             self._end_chunk()
         elif head := _CHUNK_HEAD.fullmatch(line):
-            self._left_bytes, self._signature, self._is_in_chunk = int(head[1], 16), head[2] or "", True
+            self._left_bytes = int(head[1], 16)
+            self._signature = head[2] or ""
+            self._is_in_chunk = True
             if not self._left_bytes:
                 self._end_chunk()
                 self._trailer_lines = []

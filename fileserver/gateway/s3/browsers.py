@@ -53,7 +53,8 @@ class Browsers:
                 response.headers.update(cors_rules.response_headers(document, request.method, request.headers))
 
     async def _document_for(self, request: Request, response: Response) -> str:
-        bucket, document = _bucket_of(request).bucket, request.cors_document
+        bucket = _bucket_of(request).bucket
+        document = request.cors_document
         if document is None:  # The request has failed early, for example because of its signature.
             if response.status in _UNAVAILABLE:  # Asking would fail as well, and take as long again.
                 return self._last_seen.get(bucket, "")

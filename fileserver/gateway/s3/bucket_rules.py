@@ -66,7 +66,8 @@ class RuleCache:
             return NO_RULES
         if generation != self._cached_generation or self._size > _CACHED_MAX:
             self._entries.clear()
-            self._cached_generation, self._size = generation, 0
+            self._cached_generation = generation
+            self._size = 0
         key = sender.user, sender.upstream.credential, marker  # A key that has been replaced is denied everything.
         if (rules := self._entries.get(key)) is None:
             try:

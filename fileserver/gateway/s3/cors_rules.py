@@ -76,7 +76,8 @@ def response_headers(document: str, method: str, request_headers: Mapping[str, s
 
     As at Amazon, what a preflight would ask for counts in any request. Pages can't set these headers.
     """
-    origin, method = request_headers["origin"], request_headers.get("access-control-request-method", method)
+    origin = request_headers["origin"]
+    method = request_headers.get("access-control-request-method", method)
     names = request_headers.get("access-control-request-headers", "").lower().split(",")
     asked = [name for each in names if (name := each.strip())]
     if len(asked) > _ASKED_HEADERS_MAX:

@@ -101,7 +101,8 @@ def new_request_id() -> str:
 
 def error_response(error: S3Error, raw_path: bytes = b"") -> Response:
     """Return the response that reports an error."""
-    request_id, resource = new_request_id(), raw_path.decode("utf-8", "replace") or None
+    request_id = new_request_id()
+    resource = raw_path.decode("utf-8", "replace") or None
     fields = xml.fields(Code=error.code, Message=error.message, **error.fields, Resource=resource, RequestId=request_id)
     body = xml.document("Error", fields, has_namespace=False)
     headers = {"Content-Type": "application/xml", "x-amz-request-id": request_id, **error.headers}

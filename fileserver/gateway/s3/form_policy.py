@@ -57,13 +57,16 @@ class FormPolicy:
             raise _invalid('It must have "expiration" and "conditions", in lower case, and nothing else.')
         if not isinstance(document["conditions"], list):
             raise _invalid('"conditions" must be a list.')
-        conditions, least, most = [], 0, _SIZE_MAX
+        conditions = []
+        least = 0
+        most = _SIZE_MAX
         for each in document["conditions"]:
             match each:
                 case {**pairs} if len(pairs) == 1 and isinstance(value := next(iter(pairs.values())), str):
                     conditions.append(_Condition("eq", str(*pairs).lower(), value))
                 case [str(operator), low, high] if operator.lower() == "content-length-range":
-                    least, most = max(least, _size(low)), min(most, _size(high))
+                    least = max(least, _size(low))
+                    most = min(most, _size(high))
                 case [str(operator), str(name), str(value)] if (
                     operator.lower() in ("eq", "starts-with") and name[:1] == "$"
                 ):

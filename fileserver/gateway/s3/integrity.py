@@ -54,7 +54,8 @@ class BodyVerifier:
     def ensure_checksum(self, algorithm: str) -> str:
         """Compute this checksum unless the client sends one, and return the algorithm in use. Call it before `feed`."""
         if self._checksum is None:
-            self._algorithm, self._checksum = algorithm, ALGORITHMS[algorithm]()
+            self._algorithm = algorithm
+            self._checksum = ALGORITHMS[algorithm]()
         return self._algorithm
 
     def feed(self, data: bytes) -> bytes:
@@ -126,9 +127,11 @@ class BodyVerifier:
 
     def _stated_checksum(self, headers: Mapping[str, str]) -> tuple[str, bytes]:
         """Return the algorithm, if there is a checksum, and the digest, unless that comes in the trailer."""
-        algorithm, digest = "", b""
+        algorithm = ""
+        digest = b""
         if in_header := checksums.checksum_in(headers):
-            algorithm, digest = in_header[0], checksums.decode(*in_header)
+            algorithm = in_header[0]
+            digest = checksums.decode(*in_header)
         if self._trailer:
             in_trailer = checksums.checksum_in({self._trailer: ""})
             if in_header or not in_trailer:

@@ -96,7 +96,8 @@ class Payload:
         return body
 
     async def _verified(self) -> bytes:
-        feed, body = self.verifier.feed, self._take_body()
+        feed = self.verifier.feed
+        body = self._take_body()
         content = await asyncio.to_thread(feed, body) if len(body) > _INLINE_BYTES_MAX else feed(body)
         self.md5, self.checksum = self.verifier.finish(self._request.trailers)
         return content
@@ -113,9 +114,11 @@ class Payload:
 
     async def _pass_on(self, upload: Upload) -> None:
         """Send the content while a thread hashes it. The next batch gathers while the last one is hashed."""
-        verifier, loop = self.verifier, asyncio.get_running_loop()
+        verifier = self.verifier
+        loop = asyncio.get_running_loop()
         batch: list[bytes] = []
-        batch_bytes, piece = 0, self._take_body()
+        batch_bytes = 0
+        piece = self._take_body()
         hashing = loop.run_in_executor(None, verifier.hash)
         while piece := piece or await self._request.receive():
             # Decoding checks the signatures of chunks, which takes as long as hashing.
@@ -124,7 +127,9 @@ class Payload:
             batch_bytes += max(len(content), _INLINE_BYTES_MAX // 64)  # Tiny pieces take more than their size.
             if batch_bytes >= _COLLECTED_BYTES_MAX // 2:
                 await hashing
-                hashing, batch, batch_bytes = loop.run_in_executor(None, verifier.hash, *batch), [], 0
+                hashing = loop.run_in_executor(None, verifier.hash, *batch)
+                batch = []
+                batch_bytes = 0
             await upload.send(content)
             piece = b""
         await hashing

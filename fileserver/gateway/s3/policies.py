@@ -151,7 +151,8 @@ def _translate(statement: dict[str, Any], bucket: str, *, has_variables: bool) -
         raise _malformed(f"s3:GetObject needs a resource such as {_ARN}{bucket}/*")
     if actions != {_GET} and len(patterns) == len(resources):
         raise _malformed(f"s3:ListBucket and s3:GetBucketLocation need the resource {_ARN}{bucket}")
-    conditions, permissions = statement.get("Condition"), []
+    conditions = statement.get("Condition")
+    permissions = []
     listed = _listed_prefixes(conditions, actions, has_variables=has_variables) if conditions else [""]
     if _LIST in actions:
         permissions += [(LIST, _name_prefix(bucket, each)) for each in listed]

@@ -96,7 +96,9 @@ class SignatureV4:
 
     def verify(self, request: Request, secret: bytes) -> ChunkVerifier | None:
         """Check the signature, and return what checks the body's chunks if it may have any. Raises S3Error."""
-        headers, names, query = request.headers, self._signed_headers.split(";"), _query_of(request)
+        headers = request.headers
+        names = self._signed_headers.split(";")
+        query = _query_of(request)
         unsigned = [name for name in headers if (name.startswith("x-amz-") or name == "host") and name not in names]
         if unsigned:
             implied = _headers_in(query) | {CONTENT_SHA256: self._payload_hash}
@@ -112,7 +114,8 @@ class SignatureV4:
             self._signed_headers,
             self._payload_hash,
         ]
-        key, time_and_scope = signing_key(secret, self._scope), f"{self._timestamp}\n{self._scope}"
+        key = signing_key(secret, self._scope)
+        time_and_scope = f"{self._timestamp}\n{self._scope}"
         canonical = text = ""
         for path in _spellings(request.raw_path):
             canonical = "\n".join((request.method, path, *lines))
@@ -150,7 +153,8 @@ class SignatureV2:
             for name, value in sorted(query)
             if name == path_parameter or _V2_SIGNED_PARAMETERS.fullmatch(name)
         ]
-        path, suffix = request.resource.decode("latin-1"), f"?{'&'.join(signed)}" if signed else ""
+        path = request.resource.decode("latin-1")
+        suffix = f"?{'&'.join(signed)}" if signed else ""
         text = ""
         for resource in (f"{path}/", path) if path.count("/") == 1 else (path,):  # Some sign a bucket as /bucket/.
             text = "\n".join((*lines, resource + suffix))

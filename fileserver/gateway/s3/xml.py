@@ -72,7 +72,9 @@ def parse(body: bytes, root: str) -> Element:
     if body.count(b"<") > _TAGS_MAX:
         raise ValueError(f"it has more than {_TAGS_MAX} tags")
     # Expat mustn't resolve namespaces: it would copy a namespace of any length into the name of every element.
-    builder, parser, attribute_count = TreeBuilder(), expat.ParserCreate(), 0
+    builder = TreeBuilder()
+    parser = expat.ParserCreate()
+    attribute_count = 0
 
     def start(name: str, attributes: dict[str, str]) -> None:
         nonlocal attribute_count

@@ -87,7 +87,8 @@ class Origins:
             return why
         if (is_change := path.partition("?")[0] in CHANGING_GETS) and headers.keys() & {"sec-purpose", "purpose"}:
             return "the browser has prefetched this address, which changes a file; press Enter to make the change"
-        site, origin = headers.get("sec-fetch-site"), headers.get("origin")
+        site = headers.get("sec-fetch-site")
+        origin = headers.get("origin")
         if site in {"same-origin", "none"}:
             return None
         if site is None and origin is None:

@@ -107,8 +107,10 @@ class RequestParser:
         """Parse what has arrived, as far as there is room."""
         if self.failure:
             return
-        data, self._partial_line = self._partial_line + self.unparsed + data, b""
-        at, size = 0, len(data)
+        data = self._partial_line + self.unparsed + data
+        self._partial_line = b""
+        at = 0
+        size = len(data)
         try:
             while at < size and len(self.requests) < 2:
                 at = self._parse_content(data, at) if self._content_bytes else self._parse_lines(data, at)
@@ -119,19 +121,22 @@ class RequestParser:
 
     def stop(self, problem: Problem) -> None:
         """Parse nothing more. The first reason counts."""
-        self.failure, self.unparsed = self.failure or problem, b""
+        self.failure = self.failure or problem
+        self.unparsed = b""
 
     # Each of these methods parses from ``at`` on, and returns where it has stopped. Lines must end before ``limit``.
 
     def _parse_lines(self, data: bytes, at: int) -> int:
-        limit, kind = at + HEAD_BYTES_MAX - self._framing_bytes, self._next
+        limit = at + HEAD_BYTES_MAX - self._framing_bytes
+        kind = self._next
         if kind is _Next.REQUEST_LINE:
             if data[at] in b"\r\n" and at < limit:  # Empty lines may precede a request (RFC 9112, 2.2).
                 skipped = data[at:limit]
                 end = at + len(skipped) - len(skipped.lstrip(b"\r\n"))
                 self._framing_bytes += end - at
                 return end
-            self.is_in_head, self._beginning = True, data[at : at + 5]
+            self.is_in_head = True
+            self._beginning = data[at : at + 5]
             if at < limit and not b"!" <= self._beginning < b"\x7f":  # TLS, for example, may never end a line.
                 raise Problem(HTTPStatus.BAD_REQUEST, NOT_HTTP)
         if not (end := data.find(b"\n", at, limit) + 1):
@@ -150,7 +155,8 @@ class RequestParser:
         elif kind is _Next.CHUNK_SIZE:
             return self._parse_chunks(data, at)
         elif data[at:end] == b"\r\n":
-            self._next, self._framing_bytes = _Next.CHUNK_SIZE, 0
+            self._next = _Next.CHUNK_SIZE
+            self._framing_bytes = 0
         else:
             raise _malformed("a chunk must have its stated size, and end with CR LF")
         return end
@@ -172,9 +178,11 @@ class RequestParser:
             raise _malformed("a chunk must begin with its size in hexadecimal, and CR LF")
         pieces = []
         while line is not None:
-            at, size = line.end(), int(line[1] or b"0", 16)
+            at = line.end()
+            size = int(line[1] or b"0", 16)
             if not size or data[at + size : at + size + 2] != b"\r\n":
-                self._next, self._content_bytes = _Next.CHUNK_END if size else _Next.TRAILER, size
+                self._next = _Next.CHUNK_END if size else _Next.TRAILER
+                self._content_bytes = size
                 break
             pieces.append(data[at : at + size])
             at += size + 2
@@ -188,7 +196,8 @@ class RequestParser:
         size = self._add_content(data[at : at + self._content_bytes])
         self._content_bytes -= size
         if self._next is _Next.REQUEST_LINE:
-            self.body.missing_bytes, self.body.is_complete = self._content_bytes, not self._content_bytes
+            self.body.missing_bytes = self._content_bytes
+            self.body.is_complete = not self._content_bytes
         return at + size
 
     # The head
@@ -200,11 +209,13 @@ class RequestParser:
             raise _malformed("the first line must be like GET /path HTTP/1.1, with blanks in the path written as %20")
         if parts[3] != b"1":
             raise Problem(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "this version of HTTP isn't supported; use HTTP/1.1")
-        self._method, self._target = parts[1], parts[2]
+        self._method = parts[1]
+        self._target = parts[2]
         self._is_current = parts[4] != b"0"  # Later minor versions are compatible (RFC 9110, 2.5).
         if self._method == b"CONNECT":
             raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, "this is not a proxy", {"Allow": _METHODS})
-        self._next, self._parser = _Next.HEADER, httptools.HttpRequestParser(self)
+        self._next = _Next.HEADER
+        self._parser = httptools.HttpRequestParser(self)
         self._parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True, lenient_transfer_encoding=True)
         self._check(b"%b %b HTTP/1.%d\r\n" % (self._method, self._target, self._is_current))
 
@@ -224,7 +235,8 @@ class RequestParser:
 
     def _end_head(self) -> None:
         """Check and queue the request."""
-        (headers, repeated), is_current = _headers_of(self._fields), self._is_current
+        headers, repeated = _headers_of(self._fields)
+        is_current = self._is_current
         if not _is_host(headers["host"]) if "host" in headers else is_current:  # RFC 9112, 3.2
             raise Problem(HTTPStatus.BAD_REQUEST, "a request needs exactly one Host: header, with a valid host")
         if is_chunked := "transfer-encoding" in headers:
@@ -244,16 +256,20 @@ class RequestParser:
             if host:  # This host overrides the header.
                 headers["host"] = host.decode("latin-1")
         options = headers["connection"].lower().replace(",", " ").split() if "connection" in headers else []
-        method, keeps_alive = self._method.decode(), "close" not in options and (is_current or "keep-alive" in options)
+        method = self._method.decode()
+        keeps_alive = "close" not in options and (is_current or "keep-alive" in options)
         self.requests.append(Head(method, path, query, headers, repeated, is_current, keeps_alive, self.body))
-        self.is_in_head, self._framing_bytes, self._fields = False, 0, []
+        self.is_in_head = False
+        self._framing_bytes = 0
+        self._fields = []
         self._next = _Next.CHUNK_SIZE if is_chunked else _Next.REQUEST_LINE
 
     # The body
 
     def _add_content(self, piece: bytes) -> int:
         """Add a piece to the body, and return its size."""
-        body, size = self.body, len(piece)
+        body = self.body
+        size = len(piece)
         body.size_bytes += size
         if body.pieces and len(body.pieces[-1]) + size <= _SMALL_PIECE_BYTES:
             body.pieces[-1] += piece  # Tiny pieces would take many times their size. Large ones aren't copied.
@@ -267,7 +283,9 @@ class RequestParser:
         elif line == b"\r\n":
             self.body.trailers.update(_headers_of(self._fields)[0])
             self.body.is_complete = True
-            self._next, self._framing_bytes, self._fields = _Next.REQUEST_LINE, 0, []
+            self._next = _Next.REQUEST_LINE
+            self._framing_bytes = 0
+            self._fields = []
         else:
             raise _malformed("the last chunk must be followed by any trailers and an empty line, each with CR LF")
 

@@ -77,7 +77,8 @@ class LineWriter:
                 self._changed.wait_for(lambda: self._waiting or self._is_ending, _RETRY_SECONDS if unwritten else None)
                 if self._is_ending and not self._waiting:
                     break
-                lines, lost = [self._waiting.popleft() for _ in range(min(len(self._waiting), count_max))], self._lost
+                lines = [self._waiting.popleft() for _ in range(min(len(self._waiting), count_max))]
+                lost = self._lost
             text = "".join(f"{line}\n" for line in ([self._lost_note(lost), *lines] if lost else lines))
             unwritten += (data := text.encode("utf-8", self._errors))
             permanent = [f"{line}\n" for line in lines if self._is_permanent(line)]

@@ -50,7 +50,8 @@ class RateLimit:
         if now >= begun_at + 60:
             if count > LINES_PER_MINUTE:
                 notes["left_out_before"] = count - LINES_PER_MINUTE
-            begun_at, count = now, 0
+            begun_at = now
+            count = 0
         self._minutes[event] = begun_at, count + 1
         if count == LINES_PER_MINUTE - 1:
             notes["note"] = "further lines of this event are left out for up to a minute"

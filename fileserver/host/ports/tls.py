@@ -190,7 +190,8 @@ class _Certificates:
             CertificateError: the files can't be used; once for each change and reason.
         """
         files = self.trial.contents.files
-        before, self._stamp = self._stamp, files.stamp()
+        before = self._stamp
+        self._stamp = files.stamp()
         if self._stamp != before:  # A certificate and its key can't be replaced at the same instant.
             return False
         try:
@@ -202,7 +203,8 @@ class _Certificates:
                     raise CertificateError("cert", f"{files.cert} can't be tried: {error.strerror or error}") from error
         except CertificateError as error:
             self.refusal = re.sub(r"\S*/", "", error.why)
-            reported, self._reported = self._reported, (self._stamp, error.why)
+            reported = self._reported
+            self._reported = (self._stamp, error.why)
             if reported != self._reported:
                 raise
             return False

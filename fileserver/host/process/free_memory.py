@@ -132,7 +132,8 @@ def _mounts(root: Path) -> Iterator[tuple[int, str, str]]:
     """Yield the version, the topmost group and the mount point of each hierarchy that can limit memory."""
     for line in _lines(root / "proc/self/mountinfo"):
         fields = [re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), each) for each in line.split(" ")]
-        kind, options = fields[-3], fields[-1].split(",")
+        kind = fields[-3]
+        options = fields[-1].split(",")
         if kind == "cgroup2" or (kind == "cgroup" and "memory" in options):
             yield 2 if kind == "cgroup2" else 1, fields[3], fields[4]
 

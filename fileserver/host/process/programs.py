@@ -66,5 +66,6 @@ def program(name: str, scripts: Path = _SCRIPTS) -> str:
     if (scripts / name).is_file():
         return str(scripts / name)
     installed = installed_name(name)
-    beside, found = Path(sys.executable).with_name(installed), shutil.which(installed)
+    beside = Path(sys.executable).with_name(installed)
+    found = shutil.which(installed)
     return str(beside) if beside.is_file() and (found is None or not beside.samefile(found)) else installed

@@ -65,10 +65,12 @@ async def _archive(
 ) -> AsyncGenerator[bytes, None]:
     """Yield an archive of files, without the first ``cut_bytes`` of their paths."""
     with SpooledTemporaryFile(_DIRECTORY_IN_MEMORY_BYTES) as directory:
-        writer, collected = ZipWriter(directory), bytearray()
+        writer = ZipWriter(directory)
+        collected = bytearray()
         while current is not None:
             name, file = current
-            path, content = path_of(name)[cut_bytes:], bytes_of(file.content)
+            path = path_of(name)[cut_bytes:]
+            content = bytes_of(file.content)
             if kind_of(name, file):  # Only here, because a folder with nothing but locks does exist.
                 pass
             elif len(content) < file.size:

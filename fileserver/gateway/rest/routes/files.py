@@ -47,14 +47,16 @@ async def read(request: Request, upstream: Upstream) -> Response:
     if "preview" in given:
         # Whatever the content is, only the browser's viewer for PDFs gets it.
         response.headers.pop("Content-Disposition", None)
-        response.headers["Content-Type"], response.policy = _PDF, content_types.policy_for(_PDF)
+        response.headers["Content-Type"] = _PDF
+        response.policy = content_types.policy_for(_PDF)
     return response
 
 
 async def _read_at(request: Request, upstream: Upstream, name: bytes, given: Mapping[str, bytes]) -> Response:
     """Read the version that a file had at an instant."""
     conditions_in(request.headers)  # A malformed header is reported even if the state isn't known.
-    past, wanted = instants.Past(upstream, name, is_prefix=False), number(given, "version")
+    past = instants.Past(upstream, name, is_prefix=False)
+    wanted = number(given, "version")
     instant = (await past.find(given, partly=False)).instant
     headers = instants.headers_for(instant)
     async with past.explaining():
@@ -85,7 +87,8 @@ async def _read_version(request: Request, upstream: Upstream, name: bytes, versi
 async def _read_whole(upstream: Upstream, name: bytes, version: int | None) -> Response:
     """Read a small file on the connections that requests share. A large one may have to be read again."""
     answer = await upstream.ask(ReadRange(name, 0, PIECE_BYTES, version, with_details=True), Excerpt)
-    file, content = answer.file, bytes_of(answer.content)
+    file = answer.file
+    content = bytes_of(answer.content)
     headers = add_type(_headers(answer, version), content, file.attributes)
     if len(content) == file.size:
         return Response(HTTPStatus.OK, headers, content)
@@ -111,7 +114,8 @@ async def _read_conditionally(
     beginning = await upstream.ask(
         ReadRange(name, 0, content_types.BEGINNING_BYTES, version, with_details=True), Excerpt
     )
-    file, headers = beginning.file, _headers(beginning, version)
+    file = beginning.file
+    headers = _headers(beginning, version)
     if conditions.has_dates and version is None:
         details = await upstream.ask(Info(name), Details)
         conditions = attrs.evolve(conditions, renamed_us=details.renamed_us_of(file))
@@ -231,7 +235,8 @@ async def delete(request: Request, upstream: Upstream) -> Response:
 async def delete_file(request: Request, upstream: Upstream, name: bytes) -> Attributes:
     """Delete a file if the request's conditions are met. If there are any, return the attributes that it had."""
     upstream.author = author(request)
-    old, required = _MISSING, None
+    old = _MISSING
+    required = None
     if has_conditions(request.headers):
         old, required = await look(request, upstream, name, may_create=False)
     await upstream.change(Delete(name, ANY_VERSION if required is None else required))

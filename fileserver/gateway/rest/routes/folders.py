@@ -42,7 +42,8 @@ async def delete(request: Request, upstream: Upstream) -> Response:
     given = parameters(request, "prefix")
     if not given.get("prefix"):
         raise Problem(HTTPStatus.BAD_REQUEST, Reason.EMPTY_PREFIX.text())
-    name, prefix = checked_name(given["prefix"]), Prefix.parse(given)
+    name = checked_name(given["prefix"])
+    prefix = Prefix.parse(given)
     refuse_conditions(request.headers)
     upstream.author = author(request)
     count = await (

@@ -52,11 +52,13 @@ async def find_replaced(request: Request, upstream: Upstream) -> Response:
 async def watch(request: Request, upstream: Upstream) -> Response:
     """Send changes as server-sent events, beginning after the last one that the client knows."""
     given = parameters(request, "prefix", "after", "pause", "latest")
-    last_id, after = header_number(request, "Last-Event-ID"), number(given, "after")
+    last_id = header_number(request, "Last-Event-ID")
+    after = number(given, "after")
     if last_id is not None:
         after = last_id  # A browser that connects again repeats the query as it was.
     prefix = Prefix.parse(given)
-    pause_seconds, latest = number(given, "pause") or 0, number(given, "latest") or 0
+    pause_seconds = number(given, "pause") or 0
+    latest = number(given, "latest") or 0
     download = await upstream.download(Watch(after, prefix.stem, with_content=False))
     # Proxies would hold events back while they compress or buffer the stream.
     headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no", "Content-Type": CONTENT_TYPE}

@@ -19,7 +19,8 @@ async def share(request: Request, upstream: Upstream) -> Response:
     refuse_body(request, "a link takes no content; put expires_in and endpoint into the URL")
     if (seconds := expires_in(request, given)) is None:
         seconds = DEFAULT_LINK_SECONDS
-    endpoint, host = given.get("endpoint", b"").decode("utf-8", "replace") or None, "localhost"
+    endpoint = given.get("endpoint", b"").decode("utf-8", "replace") or None
+    host = "localhost"
     with suppress(ValueError):
         host = Endpoint.parse(f"http://{request.headers.get('host', '')}").address.host
     upstream.author = author(request)

@@ -95,7 +95,9 @@ class _Page:
 async def list_files(request: Request, upstream: Upstream) -> Response:
     """List files by path. ``after`` and ``next`` are names, since programs for release 0.2.0 pass those."""
     given = parameters(request, "prefix", "after", "limit", "delimiter", "format", "at", "skip_unknown")
-    form, delimiter, limit = given.get("format"), given.get("delimiter"), number(given, "limit")
+    form = given.get("format")
+    delimiter = given.get("delimiter")
+    limit = number(given, "limit")
     if form == b"zip":
         return await zip_response(request, upstream)
     if form and form != b"json":
@@ -108,7 +110,8 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
     if "at" in given:
         past = Past(upstream, page.prefix.stem)
         found = await past.find(given, partly=partly)
-        page.instant, page.unknown = found.instant, (found.unknown or Unknown()) if partly else None
+        page.instant = found.instant
+        page.unknown = (found.unknown or Unknown()) if partly else None
         async with past.explaining():
             download = await upstream.download(page.query())
     else:
@@ -119,8 +122,10 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
 async def list_changes(request: Request, upstream: Upstream) -> Response:
     """List changes, oldest first."""
     given = parameters(request, "from", "to", "prefix", "client")
-    first, last = number(given, "from"), number(given, "to")
-    prefix, client = Prefix.parse(given), stored_name(given.get("client", b""))
+    first = number(given, "from")
+    last = number(given, "to")
+    prefix = Prefix.parse(given)
+    client = stored_name(given.get("client", b""))
     pages = (await upstream.download(Log(first or 0, last or 0, prefix.stem))).pages(EventPage)
 
     def changes(page: EventPage) -> list[Item]:

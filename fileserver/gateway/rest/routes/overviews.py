@@ -39,7 +39,8 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
     """Answer ``GET /sizes`` with the bytes of each folder directly below a prefix, as far as the sender may read."""
     prefix = Prefix.parse(parameters(request, "prefix"))
     sizes: dict[str, int] = {}
-    files, folder = 0, None
+    files = 0
+    folder = None
     async for page in (await upstream.download(queries.ListFiles(prefix.stem, limit=SIZED_FILES_MAX))).pages(FilePage):
         files += len(page.files)
         for name, file in page.files:

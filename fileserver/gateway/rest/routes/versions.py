@@ -53,7 +53,8 @@ _PATTERN_BYTES_MAX: Final = 256
 async def list_versions(request: Request, upstream: Upstream) -> Response:
     """List the versions of a file, newest first."""
     name, given = file_and_parameters(request, "before", "limit", route=b"/versions/")
-    before, limit = number(given, "before"), _limit(given)
+    before = number(given, "before")
+    limit = _limit(given)
     try:
         found = versions_in(
             await upstream.call(ListVersions(name, limit + 1, VERSION_MAX if before is None else before))
@@ -66,7 +67,9 @@ async def list_versions(request: Request, upstream: Upstream) -> Response:
 async def list_deleted(request: Request, upstream: Upstream) -> Response:
     """List the newest kept version of each file that doesn't exist, by path."""
     given = parameters(request, "prefix", "after", "limit")
-    prefix, limit, after = Prefix.parse(given), _limit(given), compared_path(stored_name(given.get("after", b"")))
+    prefix = Prefix.parse(given)
+    limit = _limit(given)
+    after = compared_path(stored_name(given.get("after", b"")))
     # `after` itself may be in the list, and one more entry tells whether there is a next page.
     query = ListAllVersions(limit + 2, only_deleted=True, prefix=prefix.stem, start=name_of(max(prefix.path, after)))
     listed = versions_in(await upstream.call(query))
@@ -110,8 +113,10 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     refuse_body(request, "a revert takes no content; put prefix and at into the URL")
     upstream.author = author(request)
     past = Past(upstream, folder)
-    skips, exclude = skips_unknown(given), _patterns(given)
-    instant, before = (await past.find(given, partly=skips or bool(exclude))).instant, await past.latest()
+    skips = skips_unknown(given)
+    exclude = _patterns(given)
+    instant = (await past.find(given, partly=skips or bool(exclude))).instant
+    before = await past.latest()
     revert = partial(revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips)
     async with past.explaining():
         try:

@@ -63,7 +63,8 @@ async def list_buckets(call: S3Call) -> Response:
     This listing has no URL encoding, so it leaves out names that would make the document invalid.
     """
     query = call.query
-    prefix, after = query.get("prefix", ""), key_in_token(query.get("continuation-token", ""))
+    prefix = query.get("prefix", "")
+    after = key_in_token(query.get("continuation-token", ""))
     count = number("max-buckets", query.get("max-buckets", str(_BUCKETS_MAX)), 1, _BUCKETS_MAX)
     folders: list[str] = []
     can_match = is_truncated = "/" not in prefix and query.get("bucket-region", REGION) == REGION
@@ -71,10 +72,12 @@ async def list_buckets(call: S3Call) -> Response:
     while is_truncated and len(folders) <= count:  # Files at the top level can fill whole pages.
         page = await list_page(call, "", prefix, "/", last, _BUCKETS_MAX)
         folders += filter(_can_be_listed, page.prefixes)
-        last, is_truncated = page.last, page.is_truncated
+        last = page.last
+        is_truncated = page.is_truncated
     if can_match:
         folders = sorted(folders + await _emptied_buckets(call, prefix, after, {*folders}))
-    markers, dates = [name_of(each.encode()) for each in folders[:count]], list[int]()
+    markers = [name_of(each.encode()) for each in folders[:count]]
+    dates = list[int]()
     for at in range(0, len(markers), _DATED_AT_ONCE):
         dates += await asyncio.gather(*(_creation_date_us(call, each) for each in markers[at : at + _DATED_AT_ONCE]))
     buckets = (
@@ -126,7 +129,8 @@ async def create_bucket(call: S3Call) -> Response:
         raise S3Error("InvalidBucketName", why, BucketName=target.bucket)
     configuration = await call.document("CreateBucketConfiguration")
     settings = {} if configuration is None else {each.tag: each for each in configuration if len(each) or each.text}
-    region, tag_list = settings.pop("LocationConstraint", None), settings.pop("Tags", None)
+    region = settings.pop("LocationConstraint", None)
+    tag_list = settings.pop("Tags", None)
     if settings:
         raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
     await _prepare_settings(call, "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX))
@@ -146,7 +150,8 @@ def _exists_already(call: S3Call) -> S3Error:
 
 async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
     """Give a bucket that doesn't exist yet its first settings, instead of those that ``rm -r`` may have left."""
-    marker, upstream = call.target.marker, call.sender.upstream
+    marker = call.target.marker
+    upstream = call.sender.upstream
     ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
     documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
     new = BucketSettings({name: text for name, text in documents.items() if text})
@@ -184,7 +189,8 @@ async def head_bucket(call: S3Call) -> Response:
 
 async def delete_bucket(call: S3Call) -> Response:
     """Answer DeleteBucket. A marker that somebody has written content to isn't deleted."""
-    name, upstream = call.target.marker, call.sender.upstream
+    name = call.target.marker
+    upstream = call.sender.upstream
     marker, settings = await asyncio.gather(call.lookup(name), call.settings())
     if settings:
         await upstream.call(GetBucket(name))  # Only admins may ask this, and only they can remove the settings.
@@ -224,7 +230,8 @@ async def _delete_marker(call: S3Call, marker: File | None) -> None:
 
 async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRules) -> None:
     """Delete a bucket that has no versions, and its own rules, which a new bucket of this name must not inherit."""
-    name, upstream = call.target.marker, call.sender.upstream
+    name = call.target.marker
+    upstream = call.sender.upstream
     if await call.has_versions(name):
         raise _not_empty(call, ". Delete all versions and delete markers first.")
     if marker is None:
@@ -250,7 +257,8 @@ async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRul
 
 async def _purge_empty_versions(call: S3Call) -> bool:
     """Remove the oldest versions of the bucket's marker unless any has content. Return whether more may be left."""
-    name, upstream = call.target.marker, call.sender.upstream
+    name = call.target.marker
+    upstream = call.sender.upstream
     if any(
         each.file.size for each in versions_in(await upstream.call(ListVersions(name))) if each.kind is VersionKind.KEPT
     ):
@@ -260,7 +268,8 @@ async def _purge_empty_versions(call: S3Call) -> bool:
 
 async def _discard_uploads(call: S3Call) -> None:
     """Abort the multipart uploads that a deleted bucket has left. Raises VersionError if the bucket exists."""
-    marker, upstream = call.target.marker, call.sender.upstream
+    marker = call.target.marker
+    upstream = call.sender.upstream
     while uploads := expect(UploadList, await upstream.call(ListUploads(LISTED_MAX, marker))).uploads:
         await call.commit(CheckPrefix(marker, has_files=False))  # After the listing, so that none is a new bucket's.
         await asyncio.gather(*(upstream.call(Proposal((AbortUpload(each.name, each.id),))) for each in uploads))

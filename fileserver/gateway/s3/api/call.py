@@ -126,7 +126,8 @@ class S3Call:
 
     def target_url(self) -> str:
         """Return the URL of the target, at the host that the request names."""
-        request, target = self.request, self.target
+        request = self.request
+        target = self.target
         path = target.key if request.bucket_in_host else f"{target.bucket}/{target.key}"
         return f"{'https' if request.is_encrypted else 'http'}://{request.headers.get('host', '')}/{quote(path)}"
 

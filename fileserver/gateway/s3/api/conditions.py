@@ -108,7 +108,8 @@ async def write_conditionally(call: S3Call, write: Callable[[Checks], Awaitable[
     ``write`` has to commit a transaction that begins with the checks that it is given. It is called again if that
     is refused because any file is missing or has another version.
     """
-    target, conditions = call.target, Conditions.of(call.request.headers)
+    target = call.target
+    conditions = Conditions.of(call.request.headers)
     for _ in attempts():
         checks: Checks = (CheckPrefix(target.marker, has_files=True),)
         if conditions is not None:

@@ -93,7 +93,8 @@ class _Deletion:
 
     def decide(self, file: File | None, rules: BucketRules) -> _Step:
         """Set the outcome for a state of the file, and return a command that is refused if that no longer holds."""
-        self.error, name = None, self.target.name
+        self.error = None
+        name = self.target.name
         if file is None:
             if self.needs_object:
                 self.error = self.target.no_such_key()
@@ -119,8 +120,10 @@ class _Deletion:
 
 async def delete_object(call: S3Call) -> Response:
     """Answer DeleteObject. A missing object is an error only with ``If-Match``."""
-    target, headers = call.target, call.request.headers
-    conditions, version_id = Conditions.of(headers), call.query.get("versionId")
+    target = call.target
+    headers = call.request.headers
+    conditions = Conditions.of(headers)
+    version_id = call.query.get("versionId")
     deletion = _Deletion.of(target, conditions, headers.get(IF_SIZE), headers.get(IF_DATE), version_id)
     if version_id is not None:
         await versions.require_bucket_or_versions(call, target)
@@ -138,7 +141,8 @@ async def delete_object(call: S3Call) -> Response:
 
 async def _delete_current(call: S3Call, deletion: _Deletion) -> None:
     """Delete one object. Without conditions, and if it exists, that takes one request to the server."""
-    target, must_look = deletion.target, deletion.is_conditional
+    target = deletion.target
+    must_look = deletion.is_conditional
     for _ in attempts():
         command: _Step = Delete(target.name)
         if must_look:
@@ -237,9 +241,11 @@ def _is_well_formed(element: Element) -> bool:
 
 def _parse(bucket: Location, element: Element) -> _Deletion:
     try:
-        target, etag = Location.of(bucket.bucket, element.findtext("Key", "")), element.findtext("ETag")
+        target = Location.of(bucket.bucket, element.findtext("Key", ""))
+        etag = element.findtext("ETag")
         conditions = None if etag is None else Conditions(match=tags_in("if-match", etag))
-        size, date = element.findtext("Size"), element.findtext("LastModifiedTime")
+        size = element.findtext("Size")
+        date = element.findtext("LastModifiedTime")
         return _Deletion.of(target, conditions, size, date, element.findtext("VersionId") or None)
     except S3Error as error:
         return _Deletion(bucket, error=error)
@@ -264,7 +270,8 @@ async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None
     """Delete the objects whose conditions are met in one transaction, and give the others their errors."""
     names = [each.target.name for each in deletions]
     for _ in attempts() if deletions else ():
-        files, commands = dict(zip(names, await asyncio.gather(*map(call.lookup, names)), strict=True)), []
+        files = dict(zip(names, await asyncio.gather(*map(call.lookup, names)), strict=True))
+        commands = []
         for deletion, name in zip(deletions, names, strict=True):
             commands.append(await _decide(call, deletion, files[name]))
             if isinstance(commands[-1], Delete):
@@ -281,7 +288,8 @@ async def _commit(call: S3Call, commands: Sequence[_Step]) -> int:
     If the permissions, a quota or a full disk don't allow a marker, the objects are deleted all the same.
     """
     marker = call.target.marker
-    has_files, create = CheckPrefix(marker, has_files=True), Cas(marker, b"", 0)
+    has_files = CheckPrefix(marker, has_files=True)
+    create = Cas(marker, b"", 0)
     if any(isinstance(each, Delete) for each in commands):
         if len(commands) + 2 > TRANSACTION_COMMANDS_MAX:  # There is no room for more, so the marker comes first.
             with suppress(NoSuchFileError, VersionError, *_NO_MARKER):

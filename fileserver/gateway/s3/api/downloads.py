@@ -43,7 +43,8 @@ async def get_object(call: S3Call) -> Response:
 
 async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerpt, Version | None]:
     """Read from the version that the request names. The `Version` is None if it has no use."""
-    target, upstream = call.target, call.sender.upstream
+    target = call.target
+    upstream = call.sender.upstream
     if call.query and (wanted := versions.requested_id(call)) is not None:
         named = await versions.require_version(call, target, wanted)
         return await upstream.ask(ReadRange(target.name, start, length, named.file.version, True), Excerpt), named
@@ -75,7 +76,8 @@ async def _is_publicly_missing(call: S3Call) -> bool:
 
 
 async def _get(call: S3Call) -> Response:
-    request, target = call.request, call.target
+    request = call.request
+    target = call.target
     start, length = _likely_range(call)
     excerpt, version = await _read_beginning(call, start, length)
     file = excerpt.file if version is None else versions.file_for(call, version)
@@ -156,7 +158,8 @@ def _range(call: S3Call, file: File, headers: dict[str, str]) -> tuple[int, int]
     try:
         return requested_range(call.request.headers, file, headers["ETag"])
     except Problem as problem:
-        why, text = "The requested range is not satisfiable", call.request.headers["range"]
+        why = "The requested range is not satisfiable"
+        text = call.request.headers["range"]
         raise S3Error("InvalidRange", why, problem.headers, RangeRequested=text, ActualObjectSize=file.size) from None
 
 

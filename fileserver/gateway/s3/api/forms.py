@@ -33,7 +33,9 @@ _URL_CHARACTERS: Final = "%/:?#[]@!$&'()*+,;="
 
 async def post_object(call: S3Call, form: Form) -> Response:
     """Answer PostObject, once the fields have arrived and their signature has been checked."""
-    request, fields, bucket = call.request, form.fields, call.target.bucket
+    request = call.request
+    fields = form.fields
+    bucket = call.target.bucket
     handler_for(call)  # Refuses headers that would be ignored.
     has_sha256 = request.headers.get(CONTENT_SHA256, UNSIGNED_PAYLOAD) != UNSIGNED_PAYLOAD
     if has_sha256 or checksums.describes_content(request.headers):
@@ -75,7 +77,8 @@ def _headers_of(fields: Mapping[str, str]) -> dict[str, str]:
         if _changes_the_body(name):
             raise S3Error("NotImplemented", f"The field {name} isn't supported in a form.")
         if name == "tagging":
-            name, value = tags.HEADER, _tagging_header(value)
+            name = tags.HEADER
+            value = _tagging_header(value)
         elif name == "acl":
             name = acls.HEADER
         elif name not in CONTENT_HEADERS and not _is_header(name):
@@ -99,7 +102,8 @@ def _success(call: S3Call, fields: Mapping[str, str], headers: dict[str, str]) -
     result = {"Bucket": call.target.bucket, "Key": call.target.key, "ETag": headers["ETag"]}
     if address := _redirection(fields.get("success_action_redirect") or fields.get("redirect", ""), result):
         return Response(303, headers | {"Location": address})
-    status, url = fields.get("success_action_status"), call.target_url()
+    status = fields.get("success_action_status")
+    url = call.target_url()
     if status != "201":
         return Response(200 if status == "200" else 204, headers | {"Location": url})
     body = xml.document("PostResponse", xml.fields(Location=url, **result), has_namespace=False)

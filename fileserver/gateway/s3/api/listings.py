@@ -143,7 +143,8 @@ class Listing:
 
     async def page(self, after: str) -> KeyPage[File]:
         """Return the objects and common prefixes after a key. Raises NoSuchBucket."""
-        call, count = self._call, self.count
+        call = self._call
+        count = self.count
         page = await list_page(call, f"{call.target.bucket}/", self.prefix, self.delimiter, after, count)
         if not page.has_seen_files:
             try:
@@ -195,7 +196,8 @@ async def list_objects(call: S3Call) -> Response:
         return await _list_objects_v2(call)
     if list_type != "1":
         raise invalid_argument("list-type", list_type, "list-type must be 2.")
-    listing, marker = Listing(call), call.query.get("marker", "")
+    listing = Listing(call)
+    marker = call.query.get("marker", "")
     page = await listing.page(marker)
     return listing.response(
         "ListBucketResult",
@@ -207,7 +209,9 @@ async def list_objects(call: S3Call) -> Response:
 
 
 async def _list_objects_v2(call: S3Call) -> Response:
-    listing, token, after = Listing(call), call.query.get("continuation-token"), call.query.get("start-after")
+    listing = Listing(call)
+    token = call.query.get("continuation-token")
+    after = call.query.get("start-after")
     page = await listing.page(key_in_token(token) if token else after or "")
     return listing.response(
         "ListBucketResult",

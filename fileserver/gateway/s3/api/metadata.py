@@ -64,9 +64,12 @@ _match_run: Final = re.compile(r"([0-9]{1,15})(?:\*([0-9]{1,5}))?").fullmatch
 
 def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes for the content headers, user metadata and tags of a request. Raises S3Error."""
-    attributes, user_bytes, size_bytes = {}, 0, 0
+    attributes = {}
+    user_bytes = 0
+    size_bytes = 0
     for name in filter(_is_stored, headers):
-        key, value = name, headers[name]
+        key = name
+        value = headers[name]
         if name not in CONTENT_HEADERS:
             key = _user_attribute(name)
             user_bytes += len(name) - len(_USER) + len(value)

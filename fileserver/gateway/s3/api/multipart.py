@@ -108,7 +108,8 @@ async def find_upload(call: S3Call, count: int = 0, after: int = 0) -> Multipart
 def scheme_of(upload: MultipartUpload) -> Scheme | None:
     """Return the checksum that was asked for when an upload began, if any."""
     attributes = dict(upload.attributes)
-    algorithm, kind = attributes.get(_ALGORITHM_ATTRIBUTE, ""), attributes.get(_TYPE_ATTRIBUTE, "")
+    algorithm = attributes.get(_ALGORITHM_ATTRIBUTE, "")
+    kind = attributes.get(_TYPE_ATTRIBUTE, "")
     return Scheme(algorithm, kind) if algorithm in ALGORITHMS and kind in _types_for(algorithm) else None
 
 
@@ -138,7 +139,8 @@ async def _commit(call: S3Call, command: BeginUpload | CompleteUpload) -> Reply:
 
 async def create_upload(call: S3Call) -> Response:
     """Answer CreateMultipartUpload."""
-    target, attributes = call.target, metadata.attributes_from(call.request.headers)
+    target = call.target
+    attributes = metadata.attributes_from(call.request.headers)
     if scheme := _requested_scheme(call.request.headers):
         attributes |= {_ALGORITHM_ATTRIBUTE: scheme.algorithm, _TYPE_ATTRIBUTE: scheme.type}
     upload_id = f"{time.time_ns():016x}{secrets.token_hex(16)}"  # S3 lists the uploads of one key by their age.
@@ -184,7 +186,8 @@ def _part_attributes(md5: bytes, checksum: tuple[str, str] | None) -> Attributes
 async def upload_part(call: S3Call) -> Response:
     """Answer UploadPart."""
     part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
-    upload, size_max = await find_upload(call), call.config.max_file_bytes
+    upload = await find_upload(call)
+    size_max = call.config.max_file_bytes
     payload = call.content()
     with _requiring_upload(call):
         scheme = scheme_of(upload)
@@ -206,7 +209,8 @@ async def copy_part(call: S3Call) -> Response:
     """Answer UploadPartCopy. The content is read for its checksums, but the part shares that of its source."""
     await call.refuse_body()
     part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
-    upload, size_max = await find_upload(call), call.config.max_file_bytes
+    upload = await find_upload(call)
+    size_max = call.config.max_file_bytes
     scheme = scheme_of(upload)
     for _ in attempts():
         source, file, _, _, source_headers = await copy_source(call)
@@ -231,7 +235,8 @@ def _copied_range(text: str | None, size: int) -> tuple[int, int]:
     match = _match_range(text)
     if match is None or int(match[1]) > int(match[2]):
         raise invalid_argument(_RANGE_HEADER, text, f"{_RANGE_HEADER} must have the form bytes=first-last.")
-    first, last = int(match[1]), int(match[2])
+    first = int(match[1])
+    last = int(match[2])
     if last >= size:
         raise invalid_argument(_RANGE_HEADER, text, f"The source has only {size} bytes.")
     return first, last + 1 - first
@@ -252,7 +257,8 @@ async def complete_upload(call: S3Call) -> Response:
         made = {(_UPLOAD_ATTRIBUTE, call.query["uploadId"]), (ETAG_ATTRIBUTE, _combined_etag(choices))}
         if file is None or not made.issubset(file.attributes):
             raise
-        attributes, result = file.attributes, file.version
+        attributes = file.attributes
+        result = file.version
     return xml_response(
         "CompleteMultipartUploadResult",
         xml.fields(Location=call.target_url(), Bucket=target.bucket, Key=target.key),
@@ -289,7 +295,8 @@ def _combined_etag(choices: Sequence[_Choice]) -> str:
 
 async def _complete(call: S3Call, choices: Sequence[_Choice]) -> tuple[Attributes, Reply]:
     """Create the object, and return its attributes and its version."""
-    numbers, size_max = b" ".join(b"%d" % each.number for each in choices), call.config.max_file_bytes
+    numbers = b" ".join(b"%d" % each.number for each in choices)
+    size_max = call.config.max_file_bytes
 
     for _ in attempts():
         upload = await _with_all_parts(call)
@@ -364,7 +371,8 @@ def _object_checksum(
     headers: Mapping[str, str], scheme: Scheme | None, choices: Sequence[_Choice], parts: Sequence[UploadedPart]
 ) -> dict[str, str]:
     """Compute the object's checksum if it has one, check it against the headers, and return it as an attribute."""
-    stated, stated_type = checksums.checksum_in(headers), headers.get(_TYPE_HEADER, "").upper()
+    stated = checksums.checksum_in(headers)
+    stated_type = headers.get(_TYPE_HEADER, "").upper()
     if scheme is None:
         if stated is None:
             return {}

@@ -32,7 +32,8 @@ async def list_parts(call: S3Call) -> Response:
     count = min(number("max-parts", call.query.get("max-parts", str(LISTED_MAX))), LISTED_MAX)
     after = number("part-number-marker", call.query.get("part-number-marker") or "0")
     upload = await find_upload(call, count, after)
-    last, scheme = max(upload.parts, default=after), scheme_of(upload)
+    last = max(upload.parts, default=after)
+    scheme = scheme_of(upload)
     is_truncated = 0 < count == len(upload.parts) and bool((await find_upload(call, 1, last)).parts)
     return xml_response(
         "ListPartsResult",
@@ -52,8 +53,11 @@ def _part(number: int, part: UploadedPart) -> str:
 
 async def list_uploads(call: S3Call) -> Response:
     """Answer ListMultipartUploads."""
-    query, encoding = call.query, url_encoding(call)
-    prefix, delimiter, marker = query.get("prefix", ""), query.get("delimiter", ""), query.get("key-marker", "")
+    query = call.query
+    encoding = url_encoding(call)
+    prefix = query.get("prefix", "")
+    delimiter = query.get("delimiter", "")
+    marker = query.get("key-marker", "")
     id_marker = query.get("upload-id-marker", "") if marker else ""
     if id_marker and not is_upload_id(id_marker.encode()):
         raise invalid_argument("upload-id-marker", id_marker, "This isn't the id of an upload.")
@@ -65,7 +69,8 @@ async def list_uploads(call: S3Call) -> Response:
             entries.append(entry)
             if len(entries) > count:
                 break
-    is_truncated, entries = 0 < count < len(entries), entries[:count]
+    is_truncated = 0 < count < len(entries)
+    entries = entries[:count]
     last_key, last_upload = entries[-1] if entries else ("", None)
     key_field = partial(xml.key_field, encoding=encoding)
     return xml_response(
@@ -92,7 +97,8 @@ async def _entries(
 ) -> AsyncGenerator[tuple[str, MultipartUpload | None], None]:
     """Yield the keys with their uploads, and the common prefixes with None, that follow the markers."""
     folder = f"{call.target.bucket}/"
-    whole_prefix, group = (folder + prefix).encode(), common_prefix(marker, prefix, delimiter)
+    whole_prefix = (folder + prefix).encode()
+    group = common_prefix(marker, prefix, delimiter)
     while len(whole_prefix) <= PATH_BYTES_MAX:
         start = after_all(group) if group is not None else marker if id_marker or not marker else f"{marker}\0"
         if start is None:
@@ -101,8 +107,10 @@ async def _entries(
         query = ListUploads(LISTED_MAX, name_of(stem_of(whole_prefix)), start_name(folder + start), after)
         uploads = (await call.sender.upstream.ask(query, UploadList)).uploads
         for upload in uploads:
-            marker, id_marker = path_of(upload.name).decode("utf-8", "replace")[len(folder) :], upload.id.decode()
-            previous, group = group, common_prefix(marker, prefix, delimiter)
+            marker = path_of(upload.name).decode("utf-8", "replace")[len(folder) :]
+            id_marker = upload.id.decode()
+            previous = group
+            group = common_prefix(marker, prefix, delimiter)
             if marker.startswith(prefix) and (group is None or group != previous):
                 yield (marker, upload) if group is None else (group, None)
         if len(uploads) < LISTED_MAX:

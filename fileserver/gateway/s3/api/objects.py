@@ -71,7 +71,8 @@ def _replaces(call: S3Call, header: str) -> bool:
 
 async def copy_object(call: S3Call) -> Response:
     """Answer CopyObject. The copy shares the content of its source, which is read only for missing checksums."""
-    target, headers = call.target, call.request.headers
+    target = call.target
+    headers = call.request.headers
     replacement = metadata.attributes_from(headers) if _replaces(call, _DIRECTIVE) else None
     new_tags = tags.from_header(headers.get(tags.HEADER, "")) if _replaces(call, TAGGING_DIRECTIVE) else None
     algorithm = _requested_algorithm(call)
@@ -144,7 +145,8 @@ async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> t
 async def get_attributes(call: S3Call) -> Response:
     """Answer GetObjectAttributes."""
     version = await versions.require_readable_version(call)
-    file, stored = versions.file_for(call, version), metadata.checksums_of(version.file.attributes)
+    file = versions.file_for(call, version)
+    stored = metadata.checksums_of(version.file.attributes)
     # Only this operation gives a checksum of parts without their number.
     checksum = metadata.part_checksum_fields({name: text.partition("-")[0] for name, text in stored.items()})
     checksum += xml.field("ChecksumType", metadata.checksum_type(stored))

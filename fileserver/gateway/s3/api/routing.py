@@ -144,7 +144,8 @@ _DEFAULTS: Final = {
 
 def handler_for(call: S3Call) -> Handler:
     """Return the handler of a request. Raises S3Error."""
-    request, target = call.request, call.target
+    request = call.request
+    target = call.target
     method = "COPY" if request.method == "PUT" and COPY_SOURCE in request.headers else request.method
     kind = "object" if target.key else "bucket" if target.bucket else "service"
     subresources = _subresources(call) if call.query else ()

@@ -25,7 +25,9 @@ from fileserver.model.queries import ListAllVersions
 
 async def list_versions(call: S3Call) -> Response:
     """Answer ListObjectVersions. Without a rule, each object has the one version ``null``."""
-    listing, key, version = Listing(call), call.query.get("key-marker", ""), call.query.get("version-id-marker", "")
+    listing = Listing(call)
+    key = call.query.get("key-marker", "")
+    version = call.query.get("version-id-marker", "")
     page = await _read_page(call, listing, key, await _first_id_listed(call, key, version))
     if not page.has_seen_files:
         await call.require_bucket(call.target)

@@ -171,7 +171,8 @@ async def id_headers(call: S3Call, location: Location, version: Version | None, 
 
 async def version_headers(call: S3Call, version: Version) -> dict[str, str]:
     """Return the id of a version of the target, and its expiry if it is current."""
-    target, file = call.target, version.file
+    target = call.target
+    file = version.file
     headers = await id_headers(call, target, version, ID_HEADER)
     created_us = max(file.modified_us, file.renamed_us)
     rules = await call.rules(target)
@@ -188,7 +189,8 @@ async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
     """Return the headers for the version that a change has just given the target. As at Amazon, null isn't named."""
     if not call.has_rules():
         return {}
-    name, headers = call.target.name, {}
+    name = call.target.name
+    headers = {}
     with suppress(ClientError):  # The change has been made, so the request must not fail any more.
         if (rules := await call.rules(call.target)).affect(name):
             if rules.state_of(name) is RuleState.KEEPING:

@@ -62,7 +62,8 @@ def _refusal(call: S3Call, acl: str, settings: BucketSettings) -> S3Error | None
 async def get_acl(call: S3Call) -> Response:
     """Answer GetBucketAcl or GetObjectAcl. Clients send the result back when they copy, so it has to be acceptable."""
     await require_target(call)
-    settings, grants = await call.settings(), [_grant("CanonicalUser", OWNER, "FULL_CONTROL")]
+    settings = await call.settings()
+    grants = [_grant("CanonicalUser", OWNER, "FULL_CONTROL")]
     is_current = "versionId" not in call.query  # The policy opens no version by its id.
     if is_current and IGNORE_ACLS not in flags_in(settings) and _refusal(call, _PUBLIC_READ, settings) is None:
         grants.append(_grant("Group", xml.field("URI", _ALL_USERS), "READ"))

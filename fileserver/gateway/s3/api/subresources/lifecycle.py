@@ -122,7 +122,8 @@ def _number(fields: dict[str, Element], tag: str, least: int = 1, most: int = 2*
 
 def _parse_rule(element: Element) -> LifecycleRule:
     fields = _children(element, "ID", "Status", "Prefix", "Filter", *_ACTIONS)
-    rule_id, status = _text(fields.get("ID")) or secrets.token_hex(16), _text(fields.get("Status")).strip()
+    rule_id = _text(fields.get("ID")) or secrets.token_hex(16)
+    status = _text(fields.get("Status")).strip()
     if len(rule_id) > ID_LENGTH_MAX:
         raise invalid_argument("ID", rule_id, f"The ID of a rule can have {ID_LENGTH_MAX} characters.")
     if status not in ("Enabled", "Disabled"):
@@ -156,15 +157,18 @@ def _with_filter(rule: LifecycleRule, fields: dict[str, Element]) -> LifecycleRu
     if "Filter" in fields:
         if "Prefix" in fields:
             raise S3Error("MalformedXML", "A rule can't have both Filter and Prefix. Put the Prefix into the Filter.")
-        words, fields = ["Filter"], _children(fields["Filter"], "Prefix", _ABOVE, _BELOW, "And")
+        words = ["Filter"]
+        fields = _children(fields["Filter"], "Prefix", _ABOVE, _BELOW, "And")
         if len(fields) > 1:
             raise S3Error("MalformedXML", "A Filter can have only one element. Combine several in And.")
         if "And" in fields:
-            words, fields = ["Filter", "And"], _children(fields["And"], "Prefix", _ABOVE, _BELOW)
+            words = ["Filter", "And"]
+            fields = _children(fields["And"], "Prefix", _ABOVE, _BELOW)
     prefix = _text(fields.get("Prefix"))
     if len(prefix.encode()) > PATH_BYTES_MAX:
         raise invalid_argument("Prefix", prefix, f"A prefix can have {PATH_BYTES_MAX} bytes.")
-    above, below = _number(fields, _ABOVE, 0, VERSION_MAX - 1), _number(fields, _BELOW, 1, VERSION_MAX)
+    above = _number(fields, _ABOVE, 0, VERSION_MAX - 1)
+    below = _number(fields, _BELOW, 1, VERSION_MAX)
     if 0 < below <= above:
         raise S3Error("InvalidRequest", f"{_ABOVE} must be less than {_BELOW}.")
     spelling = " ".join([*words, "Prefix"] if "Prefix" in fields else words)

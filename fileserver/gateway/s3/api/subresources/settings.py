@@ -60,7 +60,8 @@ async def get_setting(setting: str, call: S3Call) -> Response:
 async def put_setting(setting: str, call: S3Call) -> Response:
     """Answer a request such as PutBucketLogging, which can only confirm the default."""
     root, fields = _DOCUMENTS[setting]
-    document, default = await call.document(root), {root: "", **fields}
+    document = await call.document(root)
+    default = {root: "", **fields}
     if document is None or any(default.get(each.tag) != (each.text or "").strip() for each in document.iter()):
         raise S3Error("NotImplemented", f"The {setting} can't be changed.")
     return await confirm(call, 200)

@@ -53,7 +53,8 @@ async def _replace(call: S3Call, stored: str) -> dict[str, str]:
 
 async def _store(call: S3Call, file: File, stored: str) -> int:
     """Return the version that has the tags now. Unless the request names one, it may be newer than ``file``."""
-    name, upstream = call.target.name, call.sender.upstream
+    name = call.target.name
+    upstream = call.sender.upstream
     if stored == tags_of(file.attributes):  # Nothing changes, so no log entry is needed.
         await upstream.call(MayWrite(name))
         return file.version

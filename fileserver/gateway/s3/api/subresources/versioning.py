@@ -28,7 +28,8 @@ async def get_versioning(call: S3Call) -> Response:
 
 async def put_versioning(call: S3Call) -> Response:
     """Answer PutBucketVersioning. The limits that apply to the bucket stay as they are."""
-    marker, state = call.target.marker, await _requested_state(call)
+    marker = call.target.marker
+    state = await _requested_state(call)
     await call.require_bucket(call.target)
     rule = (await call.rules(call.target)).rule_for(marker)
     if state is None:
@@ -51,7 +52,8 @@ async def _requested_state(call: S3Call) -> RuleState | None:
     fields = {each.tag: (each.text or "").strip() for each in document}
     if len(fields) < len(document):
         raise S3Error("MalformedXML", f"An element of the {_ROOT} is repeated.")
-    status, mfa_delete = fields.pop("Status", None), fields.pop("MfaDelete", "Disabled")
+    status = fields.pop("Status", None)
+    mfa_delete = fields.pop("MfaDelete", "Disabled")
     if status not in (None, *_STATES) or mfa_delete not in ("Enabled", "Disabled"):
         raise S3Error("MalformedXML", "Status must be Enabled or Suspended, and MfaDelete must be Disabled.")
     if mfa_delete == "Enabled":
