@@ -53,5 +53,4 @@ async def _check_deadlines(shared: Shared) -> None:
         now = monotonic()
         await asyncio.sleep(_CHECK_SECONDS)
         for each in shared.connections:
-            each.check_deadline(now)
-            each.count_transfer()
+            each.tick(now)

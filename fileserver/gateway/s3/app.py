@@ -2,7 +2,7 @@
 
 This is what happens to ``PUT /shop/a``:
 
-1. ``http.connection`` turns the head into a `Request`. The body waits until it is asked for.
+1. ``http.responder`` turns the head into a `Request`. The body waits until it is asked for.
 2. This module checks the guard and the signature, and opens an `Upstream` with the sender's permissions.
 3. ``api.routing`` chooses the handler, and refuses whatever that handler would ignore.
 4. ``api.conditions`` begins a transaction with a check that the bucket has a file. A condition adds a check of the

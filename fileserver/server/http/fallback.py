@@ -18,8 +18,9 @@ from typing import Final
 
 import trio
 
+from fileserver.host.http.heads import Head
 from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
-from fileserver.host.http.parser import Head, RequestParser
+from fileserver.host.http.parser import RequestParser
 from fileserver.host.http.probes import response_for, text_response
 from fileserver.host.http.responses import Response, head_of
 from fileserver.host.ports.listeners import other_machine

@@ -41,9 +41,9 @@ import trio
 from fileserver.config import ClusterConfig
 from fileserver.host.http import event_streams, probes
 from fileserver.host.http.errors import Problem
+from fileserver.host.http.heads import Head
 from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
-from fileserver.host.http.parser import Head
 from fileserver.host.http.responses import Response
 from fileserver.host.logs.server_log import LOG_NAME
 from fileserver.host.ports.introductions import receive_introduction

@@ -6,9 +6,9 @@ from collections.abc import Hashable
 from functools import partial
 
 from fileserver.config import Address, ConfigError, addresses, json_format, list_format, parse_config, servers, tls
+from fileserver.host.http import heads, probes
 from fileserver.host.http import parser as http_parser
-from fileserver.host.http import probes
-from fileserver.host.http.parser import Head
+from fileserver.host.http.heads import Head
 from fileserver.host.http.parser import RequestParser as HttpParser
 from fileserver.host.http.probes import respond
 from fileserver.host.http.responses import Response
@@ -239,7 +239,7 @@ def http_examples() -> list[bytes]:
 
 HTTP = Target(
     "http",
-    (fallback, http_parser, probes),
+    (fallback, heads, http_parser, probes),
     run_http,
     (),
     http_examples,

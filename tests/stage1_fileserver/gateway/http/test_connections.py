@@ -8,7 +8,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from fileserver.host.http.parser import NOT_HTTP
+from fileserver.host.http.heads import NOT_HTTP
 from tests.support.gateway import Web, web_next_to
 
 pytestmark = pytest.mark.full

@@ -19,7 +19,7 @@ import pytest
 
 from fileserver.client.errors import NotAppliedError
 from fileserver.config import parse_config
-from fileserver.gateway.http import connection
+from fileserver.gateway.http import connection, reservation
 from fileserver.gateway.http.budget import STREAM_BYTES, Budget
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import xml
@@ -450,7 +450,7 @@ def test_other_hosts_and_pages_are_recognized_except_for_presigned_links(
 
 @pytest.fixture
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "_SILENT_MS", PATIENCE * 1000)
+    monkeypatch.setattr(reservation, "_SILENT_MS", PATIENCE * 1000)
 
 
 def status_of(port: Port, line: str, *fields: str) -> int:
@@ -484,7 +484,7 @@ def test_a_user_gets_half_of_the_budget_for_all_kinds_of_transfers() -> None:
 def test_a_client_that_has_stopped_makes_room(
     tls: Path | None, request_head: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection, "_SILENT_MS", 100)
+    monkeypatch.setattr(reservation, "_SILENT_MS", 100)
     with serving(tls, budget_bytes=2 * STREAM_BYTES) as port, port.connect(request_head) as silent:
         assert b"GET" not in request_head or port.has_ended.wait(PATIENCE / 2)
         with suppress(ConnectionError, ssl.SSLError):

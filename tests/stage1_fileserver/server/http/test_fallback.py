@@ -13,8 +13,9 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
+from fileserver.host.http.heads import NOT_HTTP, Head
 from fileserver.host.http.limits import REQUEST_SECONDS, ConnectionLimits
-from fileserver.host.http.parser import HEAD_BYTES_MAX, NOT_HTTP, Head
+from fileserver.host.http.parser import HEAD_BYTES_MAX
 from fileserver.host.http.probes import respond
 from fileserver.host.http.responses import Response
 from fileserver.host.ports.tls_acceptor import TlsPort

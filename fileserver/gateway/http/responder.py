@@ -1,0 +1,211 @@
+"""Answers one request at a time: runs the API, sends its response, and records the outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Sized
+from functools import partial
+from http import HTTPStatus
+from time import monotonic_ns
+from typing import cast
+
+import attrs
+
+from fileserver.gateway.http.body_reader import CONTINUE, BodyReader
+from fileserver.gateway.http.ledger import REFUSALS, Ledger
+from fileserver.gateway.http.messages import Api, Request, Response
+from fileserver.gateway.http.metrics import RequestCounts
+from fileserver.gateway.http.reservation import SMALL_BYTES_MAX, Reservation, memory_for
+from fileserver.gateway.http.streaming import stream_body
+from fileserver.gateway.http.wire import NO_DEADLINE, Phase, Wire
+from fileserver.host.http.errors import Problem
+from fileserver.host.http.heads import Body, Head
+from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS
+from fileserver.host.http.responses import WITHOUT_BODY, head_of, length_of
+from fileserver.host.logs.request_log import AnsweredRequest
+from fileserver.host.monitoring.traffic import Who
+
+
+@attrs.define(eq=False, kw_only=True)
+class Responder:
+    """Answers the requests of one connection."""
+
+    _wire: Wire
+    _reservation: Reservation
+    _bodies: BodyReader
+    _api: Api
+    _counts: RequestCounts
+    _ledger: Ledger
+    _port_connections: Sized
+    _uncounted_requests: int = attrs.field(default=0, init=False)
+    """1 until the current request is in the ledger. A long transfer is entered several times, but is one request."""
+    _request_bytes: int = attrs.field(default=0, init=False)
+    """The traffic of the current request that is in the ledger."""
+
+    async def answer(self, head: Head, rejection: Problem | None) -> None:
+        """Answer a request, and wait until the next one may start. With a ``rejection``, the API doesn't execute it."""
+        wire = self._wire
+        reservation = self._reservation
+        began_ns = monotonic_ns()
+        body = head.body
+        request = Request(
+            head.method,
+            head.raw_path,
+            head.raw_query,
+            head.headers,
+            partial(self._bodies.receive, body),
+            wire.address,
+            wire.certified_user,
+            wire.is_encrypted,
+            body.trailers,
+            body.is_complete,
+            head.repeated,
+            reservation.admit,
+        )
+        wire.phase = Phase.ANSWERING
+        wire.deadline = NO_DEADLINE
+        if reservation.admitted_bytes:  # With TLS, the previous response is only now known to have been delivered.
+            reservation.review()
+
+        wire.request = request
+        self._counts.active += 1
+        self._uncounted_requests = 1
+        self._request_bytes = 0
+        earlier_wait_us = self._bodies.waited_us
+        status = 0
+        server_us = 0
+        try:
+            try:
+                if rejection is None:
+                    response = await self._api.handle(request)
+                else:
+                    response = self._api.error_response(rejection, request)
+                # Only a read can still be refused. After a change, a refusal would wrongly say that nothing happened.
+                size_bytes = memory_for(response) if head.method == "GET" else 0
+                if size_bytes:
+                    reservation.admit(size_bytes)
+            except Exception as error:  # noqa: BLE001 - the API knows what to say
+                response = self._api.error_response(error, request)
+            status = response.status
+            elapsed_us = (monotonic_ns() - began_ns) // 1000
+            self._counts.add(head.method, status, elapsed_us)
+            client_us = self._bodies.waited_us - earlier_wait_us
+            server_us = max(elapsed_us - client_us, 0)
+            await self._send(head, response)
+        finally:
+            self._counts.active -= 1
+            wire.request = None
+            self._count(request.user(), is_refused=status in REFUSALS)
+            if server_us >= self._ledger.log.least_us:
+                self._log(request, status, server_us)
+            for cleanup in request.cleanups:
+                cleanup()
+
+        del response  # The transport has a copy of what is unsent, and only that copy is charged to the budget.
+        if reservation.admitted_bytes:
+            reservation.review()
+        while not wire.is_writable:
+            await wire.next_event()
+        if wire.must_close:
+            await self._drain_input(request, body)
+
+    async def report_failure(self, failure: Problem) -> None:
+        """Send the last response of a connection whose next request is malformed or overdue."""
+        wire = self._wire
+        wire.must_close = True
+        response = self._api.error_response(failure, None)
+        self._counts.add("other", response.status, 0)
+        content = b"" if wire.parser.is_head_request else cast("bytes", response.body)
+        wire.write(head_of(response, ["Connection: close"]) + content)
+        self._uncounted_requests = 1
+        self._count("", is_refused=response.status in REFUSALS)
+        await wire.linger(LINGER_SECONDS)
+
+    # Sending
+
+    async def _send(self, head: Head, response: Response) -> None:
+        wire = self._wire
+        if not head.body.is_complete:
+            await self._bodies.skip_if_small(head.body)
+        elif head.body.awaits_continue:  # Otherwise botocore reuses this response for its next request.
+            wire.write(CONTINUE)
+
+        content = response.body
+        has_body = head.method != "HEAD" and response.status not in WITHOUT_BODY
+        is_unsized = has_body and type(content) is not bytes and not length_of(response)
+        is_chunked = is_unsized and head.is_http_1_1
+        ends_by_closing = is_unsized and not is_chunked
+        is_reusable = head.keeps_alive and head.body.is_complete and not ends_by_closing
+        has_large_tls_buffers = wire.is_encrypted and self._reservation.admitted_bytes > SMALL_BYTES_MAX
+        # OpenSSL's buffers never shrink, so an idle connection would keep as much memory as its largest transfer.
+        if not is_reusable or (has_large_tls_buffers and self._is_port_crowded()):
+            wire.must_close = True
+
+        headers = []
+        if wire.must_close:
+            headers.append("Connection: close")
+        elif not head.is_http_1_1:
+            headers.append("Connection: keep-alive")
+        if is_chunked:
+            headers.append("Transfer-Encoding: chunked")
+
+        if isinstance(content, bytes):
+            message = head_of(response, headers)
+            if has_body:
+                message += content
+            wire.write(message)
+            return
+        try:
+            wire.write(head_of(response, headers))
+            if has_body:
+                length = length_of(response)
+                await stream_body(wire, content, int(length) if length else None, is_chunked=is_chunked)
+        finally:
+            # Leave STREAMING first. In that phase a disconnect cancels the task, which would interrupt the cleanup.
+            wire.phase = Phase.ANSWERING
+            wire.deadline = NO_DEADLINE
+            await content.aclose()
+
+    def _is_port_crowded(self) -> bool:
+        return len(self._port_connections) > self._reservation.budget.streams_per_user
+
+    async def _drain_input(self, request: Request, body: Body) -> None:
+        """Linger after the last response if the client may still be sending."""
+        parser = self._wire.parser
+        if body.is_complete and len(parser.requests) <= 1:
+            return
+        has_timed_out = parser.failure is not None and parser.failure.status == HTTPStatus.REQUEST_TIMEOUT
+        if request.is_unauthenticated or has_timed_out:
+            await self._wire.linger(LINGER_SECONDS)
+        else:
+            await self._wire.linger(REQUEST_SECONDS)
+
+    # Accounting
+
+    def count_transfer(self) -> None:
+        """Enter the progress of a long upload or download in the ledger."""
+        wire = self._wire
+        if wire.request is None or not wire.uncounted_bytes:
+            return
+        if wire.phase is Phase.STREAMING or not wire.request.has_arrived:
+            self._count(wire.request.user(), is_refused=False)
+
+    def _count(self, user: str, *, is_refused: bool) -> None:
+        wire = self._wire
+        who = (user, "", wire.address, self._counts.label)  # Cheaper to create than a `Who`.
+        self._ledger.add(who, self._uncounted_requests, wire.uncounted_bytes, is_refused)
+        self._request_bytes += wire.uncounted_bytes
+        wire.uncounted_bytes = 0
+        self._uncounted_requests = 0
+
+    def _log(self, request: Request, status: int, waited_us: int) -> None:
+        """Log a request without its query and headers, which may contain signatures, tokens and values."""
+        entry = AnsweredRequest(
+            who=Who(request.user(), "", request.address, self._counts.label),
+            request=request.method,
+            path=request.resource,
+            outcome=str(int(status)),
+            size_bytes=self._request_bytes,
+            waited_us=waited_us,
+            waits_on_purpose=status == HTTPStatus.UNAUTHORIZED,
+        )
+        self._ledger.log.write(entry)
