@@ -81,7 +81,8 @@ def _inherit(descriptor: int, path: Path, mode: int, *, is_personal: bool) -> No
     if stat.S_ISLNK(old.st_mode) or (is_shared and old.st_uid not in (directory.st_uid, os.geteuid())):
         return  # In a directory such as /tmp, somebody may have planted the file to get its successor.
     # A secret that everybody could read was a mistake, which isn't repeated.
-    permissions = mode if old.st_mode & stat.S_IRWXO and not mode & stat.S_IRWXO else old.st_mode & 0o777
+    was_exposed = old.st_mode & stat.S_IRWXO and not mode & stat.S_IRWXO
+    permissions = mode if was_exposed else old.st_mode & 0o777
     try:
         os.fchown(descriptor, -1, old.st_gid)
     except OSError:  # The group is another one now, so it gets no more than everybody else.

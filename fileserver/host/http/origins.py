@@ -85,7 +85,8 @@ class Origins:
         host = headers.get("host", "")
         if why := self.host_refusal(host):
             return why
-        if (is_change := path.partition("?")[0] in CHANGING_GETS) and headers.keys() & {"sec-purpose", "purpose"}:
+        is_change = path.partition("?")[0] in CHANGING_GETS
+        if is_change and headers.keys() & {"sec-purpose", "purpose"}:
             return "the browser has prefetched this address, which changes a file; press Enter to make the change"
         site = headers.get("sec-fetch-site")
         origin = headers.get("origin")

@@ -85,13 +85,22 @@ def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, ga
     if path != b"/status":
         trouble = why_unhealthy(now)
         code = HTTPStatus.OK if trouble is None else HTTPStatus.SERVICE_UNAVAILABLE
-        limits = READ_ONLY if now.read_only else MEMORY_FULL if now.memory_full else ""
-        no_files = f"ok, but without files over HTTP: {gateway_trouble}" if gateway_trouble else ""
-        lines = [trouble or limits or no_files or "ok"]
+        lines = [trouble or _readiness(now, gateway_trouble)]
         if path == b"/health":
             lines += [f"{problem.severity}: {problem}" for problem in problems_of(now)]
         return text_response(code, "".join(f"{line}\n" for line in lines))
     return text_response(HTTPStatus.OK, f"{json.dumps(now.json, indent=1)}\n", {"Content-Type": "application/json"})
+
+
+def _readiness(status: ServerStatus, gateway_trouble: str) -> str:
+    """Describe a server that can serve, by its most serious restriction."""
+    if status.read_only:
+        return READ_ONLY
+    if status.memory_full:
+        return MEMORY_FULL
+    if gateway_trouble:
+        return f"ok, but without files over HTTP: {gateway_trouble}"
+    return "ok"
 
 
 def is_minio_probe(method: str, raw_path: bytes, raw_query: bytes, headers: Mapping[str, str]) -> bool:
@@ -104,13 +113,17 @@ def is_minio_probe(method: str, raw_path: bytes, raw_query: bytes, headers: Mapp
 def respond_as_minio(raw_path: bytes, raw_query: bytes, status: ServerStatus) -> Response:
     """Return the response to a request that `is_minio_probe`."""
     headers = {"Cache-Control": "no-store"}
-    if raw_path != MINIO_LIVE and (trouble := why_unhealthy(status)):
+    trouble = why_unhealthy(status)
+    if trouble and raw_path != MINIO_LIVE:
         return text_response(HTTPStatus.SERVICE_UNAVAILABLE, f"{trouble}\n", headers)
     if b"/cluster" in raw_path and b"maintenance=true" in raw_query.split(b"&"):
         voters = [server for server in status.servers if server.voter]
         # Only the leader knows who is alive. Others know the version of those to which they are connected.
-        is_leader = status.role == "leader"
-        others = [it for it in voters if it.id != status.id and (it.alive if is_leader else it.supported_version)]
+        if status.role == "leader":
+            connected = [server for server in voters if server.alive]
+        else:
+            connected = [server for server in voters if server.supported_version]
+        others = [server for server in connected if server.id != status.id]
         if 2 * len(others) <= len(voters):
             why = f"without this server, only {len(others)} of {len(voters)} voters would be left\n"
             return text_response(HTTPStatus.PRECONDITION_FAILED, why, headers)
@@ -119,4 +132,8 @@ def respond_as_minio(raw_path: bytes, raw_query: bytes, status: ServerStatus) ->
 
 def why_unhealthy(status: ServerStatus) -> str | None:
     """Return why this server can't serve at the moment, or None if it can."""
-    return status.failure or (None if status.leader is not None else "no leader is known")
+    if status.failure:
+        return status.failure
+    if status.leader is None:
+        return "no leader is known"
+    return None

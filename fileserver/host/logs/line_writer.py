@@ -40,7 +40,9 @@ class LineWriter:
         ``errors`` says how to encode what isn't UTF-8. ``lost_note`` makes the line about dropped lines.
         """
         self._target: Final = os.dup(target) if isinstance(target, int) else target
-        self._is_permanent: Final = (not isinstance(target, int) and target.is_permanent) or (lambda _line: False)
+        self._is_permanent: Callable[[str], object] = lambda _line: False
+        if not isinstance(target, int) and target.is_permanent is not None:
+            self._is_permanent = target.is_permanent
         self._lost_note: Final = lost_note
         self._errors = errors
         self._changed = Condition()
@@ -79,17 +81,26 @@ class LineWriter:
                     break
                 lines = [self._waiting.popleft() for _ in range(min(len(self._waiting), count_max))]
                 lost = self._lost
-            text = "".join(f"{line}\n" for line in ([self._lost_note(lost), *lines] if lost else lines))
-            unwritten += (data := text.encode("utf-8", self._errors))
+            notes = [self._lost_note(lost)] if lost else []
+            text = "".join(f"{line}\n" for line in notes + lines)
+            data = text.encode("utf-8", self._errors)
+            unwritten += data
             permanent = [f"{line}\n" for line in lines if self._is_permanent(line)]
             with suppress(OSError):
-                _write_all(descriptor := target if isinstance(target, int) else target.descriptor(), unwritten)
+                descriptor = target if isinstance(target, int) else target.descriptor()
+                _write_all(descriptor, unwritten)
                 if permanent or not lines:  # Without lines, this is a retry.
                     os.fsync(descriptor)
-            if not (is_begun := len(unwritten) < len(data)):
+            # A partly written batch is completed later, so that no line stays truncated. A batch of which nothing was
+            # written is dropped, except for its permanent lines, so that a full disk doesn't exhaust the memory too.
+            is_begun = len(unwritten) < len(data)
+            if not is_begun:
                 unwritten[len(unwritten) - len(data) :] = "".join(permanent).encode()
             with self._changed:
-                self._lost += -lost if is_begun else len(lines) - len(permanent)
+                if is_begun:
+                    self._lost -= lost  # The batch has reported these.
+                else:
+                    self._lost += len(lines) - len(permanent)
         if isinstance(target, int):
             os.close(target)
         else:

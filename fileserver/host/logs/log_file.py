@@ -88,7 +88,10 @@ class LogFile:
         create = partial(open, mode="w", opener=partial(os.open, mode=0o600))
         with self._path.open(errors="ignore") as lines, create(older) as others, create(f"{self._path}.new") as kept:
             for line in lines:
-                (kept if self.is_permanent(line) else others).write(line)
+                if self.is_permanent(line):
+                    kept.write(line)
+                else:
+                    others.write(line)
             kept.flush()
             os.fsync(kept.fileno())
             os.replace(kept.name, self._path)

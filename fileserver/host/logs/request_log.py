@@ -42,7 +42,13 @@ class RequestLog:
         self._slow: Final = slow
         self._slow_us: Final = slow_us
         self._access: Final = access
-        self.least_us: Final = 0 if access else slow_us if slow else _NEVER_US
+        if access:
+            least_us = 0
+        elif slow:
+            least_us = slow_us
+        else:
+            least_us = _NEVER_US
+        self.least_us: Final = least_us
         """Requests that have waited less needn't be passed to `write`."""
 
     def write(self, entry: AnsweredRequest) -> None:
@@ -65,8 +71,10 @@ class RequestLog:
 def request_log(directory: Path, config: ClusterConfig) -> Iterator[RequestLog]:
     """Write the logs that the configuration asks for during a ``with`` block. Each file begins with its first line."""
     with ExitStack() as stack:
-        slow, access = (
-            stack.enter_context(JsonLog(LogFile(directory / name, config.log_file_bytes))) if is_wanted else None
-            for name, is_wanted in ((SLOW_LOG_NAME, config.slow_request_us), (ACCESS_LOG_NAME, config.access_log))
-        )
+        slow = None
+        if config.slow_request_us:
+            slow = stack.enter_context(JsonLog(LogFile(directory / SLOW_LOG_NAME, config.log_file_bytes)))
+        access = None
+        if config.access_log:
+            access = stack.enter_context(JsonLog(LogFile(directory / ACCESS_LOG_NAME, config.log_file_bytes)))
         yield RequestLog(slow, config.slow_request_us, access)

@@ -119,8 +119,9 @@ def configure(
     with ExitStack() as stack:
         targets: list[int | LogFile] = [_STANDARD_ERROR] if to_stderr else []
         if file is not None:
-            targets.append(log_file := LogFile(file, bytes_max))
+            log_file = LogFile(file, bytes_max)
             log_file.open()
+            targets.append(log_file)
         handler = _Handler([stack.enter_context(LineWriter(each)) for each in targets], context)
         log = logging.getLogger()
         stack.callback(log.setLevel, log.level)

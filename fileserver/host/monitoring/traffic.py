@@ -49,7 +49,9 @@ class Traffic(Generic[_KeyT]):
             return
         if len(self.rows) >= ROWS_MAX:
             quiet = sorted(self.rows, key=lambda each: load_of(*self.rows[each][:2]))[: ROWS_MAX // 2]
-            self.add(self._others, *map(sum, zip(*[self.rows.pop(each) for each in quiet], strict=True)))
+            removed = [self.rows.pop(each) for each in quiet]
+            totals = [sum(column) for column in zip(*removed, strict=True)]
+            self.add(self._others, *totals)
             self.add(key, requests, size_bytes, refusals)
         else:
             self.rows[key] = [requests, size_bytes, refusals]

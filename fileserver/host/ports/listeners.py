@@ -8,7 +8,7 @@ import socket
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 import trio
 
@@ -84,6 +84,11 @@ class Listeners:
                 listener.close()
 
 
+class _Refused(NamedTuple):
+    refused_at: float
+    client: socket.socket
+
+
 class RefusedClients:
     """Tells clients that there are too many connections.
 
@@ -92,21 +97,21 @@ class RefusedClients:
     """
 
     def __init__(self) -> None:
-        self._sockets: Final[deque[tuple[float, socket.socket]]] = deque()  # With the time of each refusal.
+        self._sockets: Final[deque[_Refused]] = deque()
 
     def refuse(self, client: socket.socket, now: float, reply: bytes) -> None:
         """Send a client the reason. Its socket must not block."""
         if len(self._sockets) == REFUSED_MAX:
-            self._sockets.popleft()[1].close()
-        self._sockets.append((now, client))
+            self._sockets.popleft().client.close()
+        self._sockets.append(_Refused(now, client))
         with suppress(OSError):  # The client has disconnected already.
             client.send(reply)
             client.shutdown(socket.SHUT_WR)
 
     def close(self, until: float) -> None:
         """Close the sockets of clients refused by that time."""
-        while self._sockets and self._sockets[0][0] <= until:
-            self._sockets.popleft()[1].close()
+        while self._sockets and self._sockets[0].refused_at <= until:
+            self._sockets.popleft().client.close()
 
 
 def address_of(client: socket.socket | trio.socket.SocketType | TlsSocket) -> str:

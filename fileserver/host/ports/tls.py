@@ -117,10 +117,12 @@ class Encryption:
     def _load(self, files: TlsFiles, hosts: dict[str, str], in_use: InUse | None) -> _Certificates:
         port = next(iter(hosts))
         try:
-            loaded = _Certificates(files.read() if in_use is None else TlsContents(files, *in_use[port]), hosts)
+            contents = files.read() if in_use is None else TlsContents(files, *in_use[port])
+            loaded = _Certificates(contents, hosts)
         except CertificateError as error:
             raise ConfigError(self._config.tls_key(port, error.key), error.why) from error
-        if (failure := loaded.trial.failures.get(Check.DATES)) and not self._is_quiet:
+        failure = loaded.trial.failures.get(Check.DATES)
+        if failure and not self._is_quiet:
             details = {"port": ",".join(hosts), "why": failure.why}
             _log.warning("the certificate has expired, or isn't valid yet", extra=details)
         return loaded
@@ -196,7 +198,8 @@ class _Certificates:
             return False
         try:
             contents = files.read()
-            if has_changed := contents != self.trial.contents:
+            has_changed = contents != self.trial.contents
+            if has_changed:
                 try:
                     self._switch_to(contents)
                 except OSError as error:  # OpenSSL reads from files, and the process may have too many open.

@@ -149,7 +149,8 @@ class TlsAcceptor:
 
     def _report(self, client: socket.socket | TlsSocket, why: str) -> None:
         """Log why a client isn't let in, unless that was the last reason already: it may try again and again."""
-        if (host := address_of(client)) and self._last_failure != (host, why):
+        host = address_of(client)
+        if host and self._last_failure != (host, why):
             self._last_failure = (host, why)
             _log.warning("refused a client", extra={"client": host, "why": why})
 

@@ -86,7 +86,12 @@ class FreeMemory:
         """Yield the version and the directory of this process's control groups, and of the visible ones around them."""
         for line in _lines(self._root / "proc/self/cgroup"):
             _, controllers, path = line.split(":", 2)
-            own_version = 1 if "memory" in controllers.split(",") else 0 if controllers else 2
+            if not controllers:
+                own_version = 2
+            elif "memory" in controllers.split(","):
+                own_version = 1
+            else:
+                continue
             for version, top, mount in self._mounts:
                 if version == own_version:
                     # A container's mount begins at its own group, which the path may name as the host sees it.
@@ -134,8 +139,11 @@ def _mounts(root: Path) -> Iterator[tuple[int, str, str]]:
         fields = [re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), each) for each in line.split(" ")]
         kind = fields[-3]
         options = fields[-1].split(",")
-        if kind == "cgroup2" or (kind == "cgroup" and "memory" in options):
-            yield 2 if kind == "cgroup2" else 1, fields[3], fields[4]
+        top, mount = fields[3:5]
+        if kind == "cgroup2":
+            yield 2, top, mount
+        elif kind == "cgroup" and "memory" in options:
+            yield 1, top, mount
 
 
 def _used_bytes(group: Path, version: int) -> int:

@@ -68,4 +68,7 @@ def program(name: str, scripts: Path = _SCRIPTS) -> str:
     installed = installed_name(name)
     beside = Path(sys.executable).with_name(installed)
     found = shutil.which(installed)
-    return str(beside) if beside.is_file() and (found is None or not beside.samefile(found)) else installed
+    if not beside.is_file():
+        return installed
+    is_in_path = found is not None and beside.samefile(found)
+    return installed if is_in_path else str(beside)
