@@ -85,7 +85,10 @@ class Authenticator:
 
     async def authenticate_form(self, request: Request, signature: FormSignature | None) -> Requester:
         """Return the sender of a form. A signature in its headers or query doesn't count. Raises as `authenticate`."""
-        sender = await (self._verify_afresh(request, signature) if signature else self._without_signature(request))
+        if signature:
+            sender = await self._verify_afresh(request, signature)
+        else:
+            sender = await self._without_signature(request)
         request.is_unauthenticated = self._has_users and not sender.user
         request.headers = headers_in_query(request) | request.headers
         return sender
@@ -157,7 +160,8 @@ class Authenticator:
 def _claimed_user(request: Request, of_form: FormSignature | None) -> bytes:
     """Return the access key of a request; empty if the signature is malformed or no user can have that name."""
     try:
-        name: bytes = CLIENT.parse((of_form or signature_of(request, time.time())).access_key.encode("latin-1"))
+        signature = of_form or signature_of(request, time.time())
+        name: bytes = CLIENT.parse(signature.access_key.encode("latin-1"))
     except (S3Error, LineError):
         return b""
     return name

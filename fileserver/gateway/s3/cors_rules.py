@@ -66,7 +66,11 @@ def _matches(patterns: Iterable[str], text: str) -> bool:
     text = text.lower()
     for pattern in patterns:
         beginning, star, end = pattern.lower().partition("*")
-        if text.startswith(beginning) and text[len(beginning) :].endswith(end) if star else text == beginning:
+        if star:
+            is_match = text.startswith(beginning) and text[len(beginning) :].endswith(end)
+        else:
+            is_match = text == beginning
+        if is_match:
             return True
     return False
 

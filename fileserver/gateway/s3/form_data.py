@@ -70,7 +70,8 @@ class Form:
             return b""
         while not self._events:
             await self._parse_more()
-        if isinstance(piece := self._events.popleft(), bytes):
+        piece = self._events.popleft()
+        if isinstance(piece, bytes):
             self.file_bytes += len(piece)
             return piece
         await self._skip_rest()
@@ -85,7 +86,10 @@ class Form:
 
     async def _receive_field(self, name: str) -> None:
         content = bytearray()
-        while isinstance(piece := await self._next_before_file(), bytes):
+        while True:
+            piece = await self._next_before_file()
+            if not isinstance(piece, bytes):
+                break
             content += piece
         try:
             value = content.decode()
@@ -119,8 +123,10 @@ class Form:
 
     async def _parse_more(self, size_max: int | None = None) -> bool:
         """Parse the next piece of the body, or a part of it. Return False at the end of a complete form."""
-        data = self._unparsed or await self._receive()
-        data, self._unparsed = (data, b"") if size_max is None else (data[:size_max], data[size_max:])
+        if not self._unparsed:
+            self._unparsed = await self._receive()
+        data = self._unparsed[:size_max]
+        self._unparsed = self._unparsed[len(data) :]
         self._parsed_bytes += len(data)
         with _parsing():
             self._events.extend(self._parser.parse(data))

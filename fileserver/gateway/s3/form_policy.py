@@ -62,8 +62,9 @@ class FormPolicy:
         most = _SIZE_MAX
         for each in document["conditions"]:
             match each:
-                case {**pairs} if len(pairs) == 1 and isinstance(value := next(iter(pairs.values())), str):
-                    conditions.append(_Condition("eq", str(*pairs).lower(), value))
+                case {**pairs} if len(pairs) == 1 and all(isinstance(it, str) for it in pairs.values()):
+                    field, expected = pairs.popitem()
+                    conditions.append(_Condition("eq", str(field).lower(), str(expected)))
                 case [str(operator), low, high] if operator.lower() == "content-length-range":
                     least = max(least, _size(low))
                     most = min(most, _size(high))
@@ -105,7 +106,8 @@ def _as_json(match: re.Match[str]) -> str:
 
 def _without_repetitions(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Refuse a repeated name: otherwise a file name that was pasted into a policy could replace its conditions."""
-    if len(found := dict(pairs)) < len(pairs):
+    found = dict(pairs)
+    if len(found) < len(pairs):
         raise _invalid("An object in it has the same name twice.")
     return found
 

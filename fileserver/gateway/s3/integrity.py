@@ -82,21 +82,23 @@ class BodyVerifier:
     def finish(self, http_trailers: Mapping[str, str] | None = None) -> tuple[bytes, tuple[str, str] | None]:
         """Check the whole body. Return its MD5, and the algorithm and value of its checksum if it has one."""
         trailers = {} if self._decoder is None else self._decoder.finish()
-        for name, value in http_trailers.items() if http_trailers else ():
-            if name.startswith(_SIGNIFICANT) and trailers.setdefault(name, value) != value:
-                raise S3Error("MalformedTrailerError", f"The trailer {name} was sent twice, with different values.")
+        if http_trailers:
+            for name, value in http_trailers.items():
+                if name.startswith(_SIGNIFICANT) and trailers.setdefault(name, value) != value:
+                    raise S3Error("MalformedTrailerError", f"The trailer {name} was sent twice, with different values.")
         if self.stated_size not in (None, self.size):
             raise self._wrong_size()
-        if [*trailers] != ([self._trailer] if self._trailer else []):
+        announced = [self._trailer] if self._trailer else []
+        if [*trailers] != announced:
             raise S3Error(
                 "MalformedTrailerError", "The body must end with the trailer that x-amz-trailer names, and no other."
             )
-        if self._sha256 is not None and (actual := self._sha256.digest().hex()) != self._stated_sha256.lower():
+        if self._sha256 is not None and self._sha256.digest().hex() != self._stated_sha256.lower():
             raise S3Error(
                 "XAmzContentSHA256Mismatch",
                 f"The content doesn't match {CONTENT_SHA256}.",
                 ClientComputedContentSHA256=self._stated_sha256,
-                S3ComputedContentSHA256=actual,
+                S3ComputedContentSHA256=self._sha256.digest().hex(),
             )
         md5 = self._md5.digest()
         if self._stated_md5 is not None and checksums.from_base64(self._stated_md5) != md5:
@@ -105,9 +107,10 @@ class BodyVerifier:
         if self._checksum is None:
             return md5, None
         digest = self._checksum.digest()
-        if self._is_stated and digest != (
-            self._stated_digest or checksums.decode(self._algorithm, trailers[self._trailer])
-        ):
+        stated_digest = self._stated_digest
+        if self._trailer:
+            stated_digest = checksums.decode(self._algorithm, trailers[self._trailer])
+        if self._is_stated and digest != stated_digest:
             raise S3Error("BadDigest", f"The content doesn't match its {self._algorithm.upper()} checksum.")
         return md5, (self._algorithm, checksums.encode(digest))
 
@@ -130,13 +133,13 @@ class BodyVerifier:
         algorithm = ""
         digest = b""
         if in_header := checksums.checksum_in(headers):
-            algorithm = in_header[0]
-            digest = checksums.decode(*in_header)
+            algorithm, value = in_header
+            digest = checksums.decode(algorithm, value)
         if self._trailer:
             in_trailer = checksums.checksum_in({self._trailer: ""})
             if in_header or not in_trailer:
                 raise S3Error("InvalidRequest", "x-amz-trailer must name the request's only checksum.")
-            algorithm = in_trailer[0]
+            algorithm, _ = in_trailer
         named = headers.get("x-amz-sdk-checksum-algorithm")
         if named is not None and checksums.algorithm_named(named) != algorithm:
             raise S3Error("InvalidRequest", f"x-amz-sdk-checksum-algorithm is {named}, but there is no such checksum.")

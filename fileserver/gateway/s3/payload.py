@@ -69,7 +69,8 @@ class Payload:
             raise S3Error("ConditionalRequestConflict", why)
         if self._content is None:
             await self._require_permission()
-            if (self.verifier.stated_size or 0) > _COLLECTED_BYTES_MAX or not await self._collect(_COLLECTED_BYTES_MAX):
+            is_known_to_be_large = (self.verifier.stated_size or 0) > _COLLECTED_BYTES_MAX
+            if is_known_to_be_large or not await self._collect(_COLLECTED_BYTES_MAX):
                 return await self._stream(make(content=b""), describe, checks)
             self._content = await self._verified()
         command = make(content=self._content, attributes=describe())
@@ -96,9 +97,11 @@ class Payload:
         return body
 
     async def _verified(self) -> bytes:
-        feed = self.verifier.feed
         body = self._take_body()
-        content = await asyncio.to_thread(feed, body) if len(body) > _INLINE_BYTES_MAX else feed(body)
+        if len(body) > _INLINE_BYTES_MAX:
+            content = await asyncio.to_thread(self.verifier.feed, body)
+        else:
+            content = self.verifier.feed(body)
         self.md5, self.checksum = self.verifier.finish(self._request.trailers)
         return content
 
@@ -120,9 +123,13 @@ class Payload:
         batch_bytes = 0
         piece = self._take_body()
         hashing = loop.run_in_executor(None, verifier.hash)
-        while piece := piece or await self._request.receive():
-            # Decoding checks the signatures of chunks, which takes as long as hashing.
-            content = await asyncio.to_thread(verifier.decode, piece) if verifier.is_chunked else verifier.decode(piece)
+        if not piece:
+            piece = await self._request.receive()
+        while piece:
+            if verifier.is_chunked:  # Decoding checks the signatures of chunks, which takes as long as hashing.
+                content = await asyncio.to_thread(verifier.decode, piece)
+            else:
+                content = verifier.decode(piece)
             batch.append(content)
             batch_bytes += max(len(content), _INLINE_BYTES_MAX // 64)  # Tiny pieces take more than their size.
             if batch_bytes >= _COLLECTED_BYTES_MAX // 2:
@@ -131,7 +138,8 @@ class Payload:
                 batch = []
                 batch_bytes = 0
             await upload.send(content)
-            piece = b""
+            del piece  # Don't hold its memory while waiting for the client.
+            piece = await self._request.receive()
         await hashing
         await asyncio.to_thread(verifier.hash, *batch)
 

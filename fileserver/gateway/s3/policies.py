@@ -94,7 +94,8 @@ def _load(text: str) -> dict[str, Any]:
 
 def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Refuse repeated keys, of which the first might be a restriction."""
-    if len(found := dict(pairs)) < len(pairs):
+    found = dict(pairs)
+    if len(found) < len(pairs):
         raise ValueError("an object has the same key twice")
     return found
 
@@ -124,7 +125,8 @@ def _check_form(statement: object, bucket: str) -> None:
             raise _malformed(f"{_shown(action)} isn't an action of S3")
     for resource in _strings("Resource", resources):
         named = resource.removeprefix(_ARN).partition("/")[0]
-        if resource != "*" and not (resource.startswith(_ARN) and (named == bucket or {*named} & {*"*?$"})):
+        may_be_bucket = named == bucket or any(wildcard in named for wildcard in "*?$")
+        if resource != "*" and not (resource.startswith(_ARN) and may_be_bucket):
             raise _malformed(f"The resource {_shown(resource)} must be {_ARN}{bucket} or lie within it")
     conditions = statement.get("Condition", {})
     if not isinstance(conditions, dict) or not all(isinstance(each, dict) for each in conditions.values()):
@@ -156,10 +158,12 @@ def _translate(statement: dict[str, Any], bucket: str, *, has_variables: bool) -
     listed = _listed_prefixes(conditions, actions, has_variables=has_variables) if conditions else [""]
     if _LIST in actions:
         permissions += [(LIST, _name_prefix(bucket, each)) for each in listed]
-    for pattern in patterns if _GET in actions else ():
-        if not pattern.endswith("*"):
-            raise _unsupported(f"the single key {_shown(pattern)}", "Name a prefix, which ends in *")
-        permissions.append((GET, _name_prefix(bucket, _literal(pattern.rstrip("*"), "*?", has_variables))))
+    if _GET in actions:
+        for pattern in patterns:
+            if not pattern.endswith("*"):
+                raise _unsupported(f"the single key {_shown(pattern)}", "Name a prefix, which ends in *")
+            prefix = _literal(pattern.rstrip("*"), "*?", has_variables)
+            permissions.append((GET, _name_prefix(bucket, prefix)))
     return Grants(tuple(permissions), _LOCATION in actions)
 
 

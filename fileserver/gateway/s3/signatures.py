@@ -104,7 +104,8 @@ class SignatureV4:
             implied = _headers_in(query) | {CONTENT_SHA256: self._payload_hash}
             if self._payload_hash == UNSIGNED_PAYLOAD:  # Anyone with such a URL chooses the content anyway.
                 implied[CONTENT_SHA256] = headers.get(CONTENT_SHA256, "")
-            if unsigned := [name for name in unsigned if implied.get(name) != headers[name]]:
+            unsigned = [name for name in unsigned if implied.get(name) != headers[name]]
+            if unsigned:
                 why = "The request has headers that aren't signed."
                 raise S3Error("AccessDenied", why, HeadersNotSigned=", ".join(unsigned))
         lines = [
@@ -156,7 +157,8 @@ class SignatureV2:
         path = request.resource.decode("latin-1")
         suffix = f"?{'&'.join(signed)}" if signed else ""
         text = ""
-        for resource in (f"{path}/", path) if path.count("/") == 1 else (path,):  # Some sign a bucket as /bucket/.
+        resources = (f"{path}/", path) if path.count("/") == 1 else (path,)  # Some sign a bucket as /bucket/.
+        for resource in resources:
             text = "\n".join((*lines, resource + suffix))
             if _is_signature_v2(self._signature, secret, text):
                 return
@@ -185,12 +187,15 @@ class FormSignature:
             )
 
 
+Signature: TypeAlias = SignatureV4 | SignatureV2
+
+
 def is_signed(request: Request) -> bool:
     """Return whether a request claims to have a signature."""
     return bool(request.headers.get("authorization") or _is_presigned(request.raw_query))
 
 
-def signature_of(request: Request, now: float) -> SignatureV4 | SignatureV2:
+def signature_of(request: Request, now: float) -> Signature:
     """Return the signature of a request that `is_signed`. Raises S3Error if it is malformed or out of date."""
     authorization = request.headers.get("authorization")
     if not authorization:
@@ -220,7 +225,8 @@ def form_signature(fields: Mapping[str, str]) -> FormSignature | None:
         raise S3Error("InvalidArgument", f"A signed form needs the field {missing} before file.", ArgumentName=missing)
     policy, *values = (fields[name].encode().decode("latin-1") for name in names)
     if not is_v4:
-        return FormSignature(values[0], values[1], policy)
+        access_key, signature = values
+        return FormSignature(access_key, signature, policy)
     algorithm, credential, timestamp, signature = values
     if algorithm != ALGORITHM:
         raise S3Error("InvalidArgument", f"x-amz-algorithm must be {ALGORITHM}.", ArgumentName="x-amz-algorithm")

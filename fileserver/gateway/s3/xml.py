@@ -45,7 +45,10 @@ def key_field(name: str, key: str | None, encoding: str | None) -> str:
 
     As at Amazon, a forbidden character makes the document invalid. A replacement would name another object.
     """
-    return "" if key is None else element(name, quote(key) if encoding else _SPECIAL.sub(_reference, key))
+    if key is None:
+        return ""
+    text = quote(key) if encoding else _SPECIAL.sub(_reference, key)
+    return element(name, text)
 
 
 def _escape(match: re.Match[str]) -> str:
@@ -78,7 +81,8 @@ def parse(body: bytes, root: str) -> Element:
 
     def start(name: str, attributes: dict[str, str]) -> None:
         nonlocal attribute_count
-        if (attribute_count := attribute_count + len(attributes)) > _ATTRIBUTES_MAX:
+        attribute_count += len(attributes)
+        if attribute_count > _ATTRIBUTES_MAX:
             raise ValueError(f"it has more than {_ATTRIBUTES_MAX} attributes")
         builder.start(name.rpartition(":")[2], {})
 

@@ -67,7 +67,8 @@ async def list_buckets(call: S3Call) -> Response:
     after = key_in_token(query.get("continuation-token", ""))
     count = number("max-buckets", query.get("max-buckets", str(_BUCKETS_MAX)), 1, _BUCKETS_MAX)
     folders: list[str] = []
-    can_match = is_truncated = "/" not in prefix and query.get("bucket-region", REGION) == REGION
+    can_match = "/" not in prefix and query.get("bucket-region", REGION) == REGION
+    is_truncated = can_match
     last = after
     while is_truncated and len(folders) <= count:  # Files at the top level can fill whole pages.
         page = await list_page(call, "", prefix, "/", last, _BUCKETS_MAX)
@@ -77,7 +78,7 @@ async def list_buckets(call: S3Call) -> Response:
     if can_match:
         folders = sorted(folders + await _emptied_buckets(call, prefix, after, {*folders}))
     markers = [name_of(each.encode()) for each in folders[:count]]
-    dates = list[int]()
+    dates: list[int] = []
     for at in range(0, len(markers), _DATED_AT_ONCE):
         dates += await asyncio.gather(*(_creation_date_us(call, each) for each in markers[at : at + _DATED_AT_ONCE]))
     buckets = (
@@ -116,7 +117,8 @@ async def _creation_date_us(call: S3Call, marker: Name) -> int:
             return file.modified_us
     files = await call.files(ListFiles(marker, limit=1, with_details=True))
     if files:
-        return files[0][1].modified_us
+        _, first_file = files[0]
+        return first_file.modified_us
     kept = versions_in(await call.sender.upstream.call(ListAllVersions(LISTED_MAX, prefix=marker, start=marker)))
     return min((each.file.modified_us for each in kept), default=time.time_ns() // 1000)
 

@@ -140,6 +140,14 @@ class S3Call:
         details = await self.sender.upstream.lookup(name)
         return None if details is None else details.file
 
+    async def require_object(self, location: Location) -> File:
+        """Return a file without its content. Raises NoSuchKey or NoSuchBucket."""
+        file = await self.lookup(location.name)
+        if file is None:
+            await self.require_bucket(location)
+            raise location.no_such_key()
+        return file
+
     async def files(self, query: ListFiles) -> list[tuple[Name, File]]:
         """Return a listing."""
         return files_in(await self.sender.upstream.call(query))
@@ -184,8 +192,11 @@ class S3Call:
         marker = self.target.marker
         with suppress(ClientError):
             if await self.lookup(marker) is None:
-                checks = () if await self.outlasts_its_files(self.target) else (CheckPrefix(marker, has_files=True),)
-                await self.commit(*checks, Cas(marker, b"", 0))
+                create = Cas(marker, b"", 0)
+                if await self.outlasts_its_files(self.target):
+                    await self.commit(create)
+                else:
+                    await self.commit(CheckPrefix(marker, has_files=True), create)
 
     def content(self) -> Payload:
         """Return the content of an object or a part."""
@@ -199,11 +210,17 @@ class S3Call:
         request = self.request
         if checksums.describes_content(request.headers):
             raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
-        size = request.headers.get("x-amz-decoded-content-length", request.headers.get("content-length"))
-        if size is None and not request.has_arrived:  # Only those who may write can make the server wait for a chunk.
-            await self.sender.upstream.call(MayWrite(self.target.name))
-        if await request.receive() if size is None else size.strip("0"):
+        if await self._has_body():
             raise S3Error("InvalidRequest", "A copy can't have a body. Leave out either the body or x-amz-copy-source.")
+
+    async def _has_body(self) -> bool:
+        request = self.request
+        size = request.headers.get("x-amz-decoded-content-length", request.headers.get("content-length"))
+        if size is not None:
+            return bool(size.strip("0"))
+        if not request.has_arrived:  # Only those who may write can make the server wait for a chunk.
+            await self.sender.upstream.call(MayWrite(self.target.name))
+        return bool(await request.receive())
 
     async def body(self, *, with_checksum: bool = True) -> bytes:
         """Receive a document. ``with_checksum`` is as for `Payload`."""

@@ -91,7 +91,9 @@ class Conditions(http.Conditions):
 def _read_date(name: str, text: str) -> int | None:
     """Return the date in a header. Amazon ignores an ``If-Modified-Since`` in the future, which would hide changes."""
     date = parse_date(text)
-    return None if date is not None and name.endswith("if-modified-since") and date > time.time() else date
+    if date is not None and name.endswith("if-modified-since") and date > time.time():
+        return None
+    return date
 
 
 def _change_date(name: str, text: str) -> int | None:
@@ -139,12 +141,14 @@ async def _required_version(call: S3Call, conditions: Conditions) -> int:
     if conditions == _ONLY_IF_NEW:
         return 0
     target = call.target
-    if (file := await call.lookup(target.name)) is None:
-        if conditions.match is None:
+    if conditions.match is None:
+        file = await call.lookup(target.name)
+        if file is None:
             return 0
-        await call.require_bucket(target)
-        raise target.no_such_key()
-    (await conditions.for_object(call, target.name, file)).check(file)
+    else:
+        file = await call.require_object(target)
+    conditions = await conditions.for_object(call, target.name, file)
+    conditions.check(file)
     return file.version
 
 
@@ -181,11 +185,15 @@ async def copy_source(call: S3Call) -> CopySource:
         if versions.MARKER_HEADER not in error.headers:
             raise
         # The headers of the marker would seem to describe the target.
+        if wanted is None:
+            raise source.no_such_key() from None
         why = "The source of a copy can't be a delete marker. Name another version."
-        raise source.no_such_key() if wanted is None else S3Error("InvalidRequest", why) from None
+        raise S3Error("InvalidRequest", why) from None
     if conditions is not None:
         named = None if wanted is None else version
-        (await conditions.for_object(call, source.name, file, named)).check(file, f"{COPY_SOURCE}-")
+        conditions = await conditions.for_object(call, source.name, file, named)
+        conditions.check(file, f"{COPY_SOURCE}-")
     named_id = await versions.id_headers(call, source, version, f"{COPY_SOURCE}-version-id")
     is_kept = version is not None and version.kind is VersionKind.KEPT
-    return CopySource(source, file, is_kept, wanted is not None and bool(named_id), named_id)
+    is_named_version = wanted is not None and bool(named_id)
+    return CopySource(source, file, is_kept, is_named_version, named_id)

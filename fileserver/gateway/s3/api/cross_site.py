@@ -39,16 +39,16 @@ async def admit(call: S3Call, *, is_download: bool = False) -> None:
     if call.sender.user:
         return
     origin = request.headers.get("origin")
-    _require_invitation(settings, request.method, origin, call.target, is_download)
+    _require_invitation(settings, request.method, origin, call.target, is_download=is_download)
     if request.method == "PUT" and COPY_SOURCE in request.headers:
         # Otherwise one open bucket would let a page read all others.
         source, version_id = parse_copy_source(request.headers[COPY_SOURCE])
         settings = await attrs.evolve(call, target=source).settings()
-        _require_invitation(settings, "GET", origin, source, version_id is None)
+        _require_invitation(settings, "GET", origin, source, is_download=version_id is None)
 
 
 def _require_invitation(
-    settings: BucketSettings, method: str, origin: str | None, location: Location, is_download: bool
+    settings: BucketSettings, method: str, origin: str | None, location: Location, *, is_download: bool
 ) -> None:
     if is_download and settings.allows(GET, location.name):
         return

@@ -134,9 +134,9 @@ async def delete_object(call: S3Call) -> Response:
     else:
         await _delete_current(call, deletion)
         named = {}
-    return Response(
-        204, named if deletion.marker_id is None else versions.marker_headers(versions.format_id(deletion.marker_id))
-    )
+    if deletion.marker_id is not None:
+        return Response(204, versions.marker_headers(versions.format_id(deletion.marker_id)))
+    return Response(204, named)
 
 
 async def _delete_current(call: S3Call, deletion: _Deletion) -> None:
@@ -156,7 +156,8 @@ async def _delete_current(call: S3Call, deletion: _Deletion) -> None:
             raise deletion.error
         try:
             if not isinstance(command, Check):
-                await _note_markers(call, [deletion], [command], await _commit(call, [command]))
+                last_version = await _commit(call, [command])
+                await _note_markers(call, [deletion], [command], last_version)
         except VersionError:
             continue
         except NoSuchFileError:
@@ -180,8 +181,10 @@ async def _note_markers(call: S3Call, deletions: Sequence[_Deletion], commands: 
     rules = NO_RULES
     with suppress(ClientError):  # The change has been made, so the request must not fail any more.
         rules = await call.rules(call.target)
+    if not rules:
+        return
     changed = [each for each, command in zip(deletions, commands, strict=True) if not isinstance(command, Check)]
-    for version, deletion in enumerate(changed if rules else (), last + 1 - len(changed)):
+    for version, deletion in enumerate(changed, last + 1 - len(changed)):
         if (state := rules.state_of(deletion.target.name)) is not RuleState.ENDED:
             deletion.marker_id = version if state is RuleState.KEEPING else NULL_ID
 
@@ -218,7 +221,8 @@ async def delete_objects(call: S3Call) -> Response:
     deletions = [_parse(call.target, each) for each in elements]
     rules = await call.rules(call.target)
     valid = [each for each in deletions if each.error is None and not each.removes_version(rules)]
-    if removals := [each for each in deletions if each.error is None and each.removes_version(rules)]:
+    removals = [each for each in deletions if each.error is None and each.removes_version(rules)]
+    if removals:
         await call.keep_bucket()
         removals.sort(key=lambda each: each.version_id or 0)  # Oldest first, or each would become current in turn.
         await asyncio.gather(*(_record_failure(each, _remove_version(call, each)) for each in removals))
@@ -268,16 +272,20 @@ async def _delete_allowed(call: S3Call, deletions: Sequence[_Deletion]) -> None:
 
 async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None:
     """Delete the objects whose conditions are met in one transaction, and give the others their errors."""
+    if not deletions:
+        return
     names = [each.target.name for each in deletions]
-    for _ in attempts() if deletions else ():
-        files = dict(zip(names, await asyncio.gather(*map(call.lookup, names)), strict=True))
+    for _ in attempts():
+        found = await asyncio.gather(*map(call.lookup, names))
+        files = dict(zip(names, found, strict=True))
         commands = []
         for deletion, name in zip(deletions, names, strict=True):
             commands.append(await _decide(call, deletion, files[name]))
             if isinstance(commands[-1], Delete):
                 files[name] = None  # The request may name it again.
         with suppress(NoSuchFileError, VersionError):
-            await _note_markers(call, deletions, commands, await _commit(call, commands))
+            last_version = await _commit(call, commands)
+            await _note_markers(call, deletions, commands, last_version)
             return
 
 
@@ -301,7 +309,8 @@ async def _commit(call: S3Call, commands: Sequence[_Step]) -> int:
                 if error.name.encode() != marker:
                     raise
             with suppress(*_NO_MARKER):
-                return expect(int, await call.commit(*commands, CheckPrefix(marker, has_files=False), create)) - 1
+                marker_version = await call.commit(*commands, CheckPrefix(marker, has_files=False), create)
+                return expect(int, marker_version) - 1
     return expect(int, await call.commit(*commands))
 
 

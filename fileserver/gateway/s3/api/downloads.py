@@ -45,11 +45,13 @@ async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerp
     """Read from the version that the request names. The `Version` is None if it has no use."""
     target = call.target
     upstream = call.sender.upstream
-    if call.query and (wanted := versions.requested_id(call)) is not None:
+    wanted = versions.requested_id(call) if call.query else None
+    if wanted is not None:
         named = await versions.require_version(call, target, wanted)
-        return await upstream.ask(ReadRange(target.name, start, length, named.file.version, True), Excerpt), named
+        query = ReadRange(target.name, start, length, named.file.version, with_details=True)
+        return await upstream.ask(query, Excerpt), named
     try:
-        excerpt = expect(Excerpt, await upstream.call(ReadRange(target.name, start, length, None, True)))
+        excerpt = expect(Excerpt, await upstream.call(ReadRange(target.name, start, length, with_details=True)))
     except NoSuchFileError:
         raise await versions.missing_object(call, target) from None
     except DeniedError:
@@ -92,7 +94,10 @@ async def _get(call: S3Call) -> Response:
             raise failed(header)
         if conditions.known(file, tag):
             return Response(304, {name: headers[name] for name in _CACHE_HEADERS if name in headers}, policy=policy)
-    part = _numbered_part(call, file, headers) if "partNumber" in call.query else _range(call, file, headers)
+    if "partNumber" in call.query:
+        part: tuple[int, int] | None = _numbered_part(call, file, headers)
+    else:
+        part = _range(call, file, headers)
     first, size = part or (0, file.size)
     headers["Content-Length"] = str(size)
     if part is not None and size:  # No range can describe an empty part.
@@ -101,7 +106,8 @@ async def _get(call: S3Call) -> Response:
         headers |= _checksum_headers(call, file, size)
     response = Response(206 if "Content-Range" in headers else 200, headers, policy=policy)
     if request.method == "GET":
-        response.body = beginning = bytes_of(excerpt.content)[:size] if first == start else b""
+        beginning = bytes_of(excerpt.content)[:size] if first == start else b""
+        response.body = beginning
         if len(beginning) < size:
             rest = first + len(beginning), size - len(beginning)
             try:
@@ -116,7 +122,9 @@ def _headers(call: S3Call, file: File) -> dict[str, str]:
     headers["ETag"] = metadata.etag_of(file)
     headers["Last-Modified"] = http_date(file.modified_us // MICROSECONDS)
     headers["Accept-Ranges"] = "bytes"
-    return headers | _overrides(call, file) if call.query else headers
+    if call.query:
+        headers |= _overrides(call, file)
+    return headers
 
 
 def _overrides(call: S3Call, file: File) -> dict[str, str]:
@@ -136,8 +144,10 @@ def _overrides(call: S3Call, file: File) -> dict[str, str]:
 def _checksum_headers(call: S3Call, file: File, size: int) -> dict[str, str]:
     """Return the checksums of what is sent, if they are known. Their type is always that of the object."""
     whole = metadata.checksums_of(file.attributes)
-    if "partNumber" in call.query and (part := metadata.part_checksums_of(file, int(call.query["partNumber"]))):
-        return metadata.checksum_headers(part) | {"x-amz-checksum-type": metadata.checksum_type(whole) or ""}
+    if "partNumber" in call.query:
+        part = metadata.part_checksums_of(file, int(call.query["partNumber"]))
+        if part:
+            return metadata.checksum_headers(part) | {"x-amz-checksum-type": metadata.checksum_type(whole) or ""}
     return metadata.checksum_headers(whole) if size == file.size else {}
 
 
@@ -146,12 +156,17 @@ def _likely_range(call: S3Call) -> tuple[int, int]:
     if call.request.method == "HEAD" or "partNumber" in call.query:
         return 0, 0
     text = call.request.headers.get("range")
-    if text is None or (match := match_range(text)) is None:
+    match = None if text is None else match_range(text)
+    if match is None:
         return 0, _BEGINNING_BYTES
-    if match[3]:
+    first_text, last_text, suffix = match.groups()
+    if suffix:
         return 0, 0
-    first = int(match[1])
-    return first, max(0, min(int(match[2]) - first + 1, _BEGINNING_BYTES)) if match[2] else _BEGINNING_BYTES
+    first = int(first_text)
+    if not last_text:
+        return first, _BEGINNING_BYTES
+    length = int(last_text) - first + 1
+    return first, max(0, min(length, _BEGINNING_BYTES))
 
 
 def _range(call: S3Call, file: File, headers: dict[str, str]) -> tuple[int, int] | None:
@@ -170,7 +185,8 @@ def _numbered_part(call: S3Call, file: File, headers: dict[str, str]) -> tuple[i
         raise S3Error("InvalidRequest", "A request can't have both Range and partNumber.")
     if sizes := metadata.parts_of(file):
         headers["x-amz-mp-parts-count"] = str(len(sizes))
-    sizes = sizes or [file.size]
+    else:
+        sizes = [file.size]
     if wanted > len(sizes):
         why = "The requested partnumber is not satisfiable"
         raise S3Error("InvalidPartNumber", why, PartNumberRequested=wanted, ActualPartCount=len(sizes))

@@ -17,5 +17,8 @@ async def get_file(call: S3Call) -> Response:
     path = call.query[PATH_PARAMETER]
     if not 0 < len(path.encode()) <= PATH_BYTES_MAX:
         raise invalid_argument(PATH_PARAMETER, path, f"A path has 1 to {PATH_BYTES_MAX} bytes.")
-    bucket, _, key = path.partition("/") if "/" in path else ("", "", path)
+    bucket = ""
+    key = path
+    if "/" in path:
+        bucket, _, key = path.partition("/")
     return await get_object(attrs.evolve(call, target=Location(bucket, key, name_of(path.encode()))))

@@ -41,6 +41,8 @@ class KeyPage(Generic[T]):
     prefixes: list[str] = attrs.field(factory=list)
     is_truncated: bool = False
     has_seen_files: bool = False
+    was_allowed: bool = False
+    """Whether the server has permitted the listing. False if the page is empty without having asked it."""
 
     @property
     def limit(self) -> int:
@@ -62,6 +64,7 @@ class KeyPage(Generic[T]):
     def fill(self, found: Sequence[tuple[Name, T]], *, keys_repeat: bool = False) -> None:
         """Take what the server has listed. ``keys_repeat`` is for versions, of which a key can have several."""
         self.has_seen_files = bool(found)
+        self.was_allowed = True
         for name, entry in found:
             key = path_of(name).decode("utf-8", "replace")[len(self.folder) :]
             if not key.startswith(self.prefix):
@@ -85,7 +88,9 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
     """Return a page of objects."""
     page: KeyPage[File] = KeyPage(folder, prefix, delimiter, count, after)
     if (start := page.first_key()) is not None:
-        query = ListFiles(page.stem, start_name(folder + start), page.limit, True, with_folders=delimiter == "/")
+        query = ListFiles(
+            page.stem, start_name(folder + start), page.limit, with_details=True, with_folders=delimiter == "/"
+        )
         page.fill(await call.files(query))
     return page
 
@@ -97,13 +102,16 @@ def start_name(path: str) -> Name:
 
 def common_prefix(key: str, prefix: str, delimiter: str) -> str | None:
     """Return the common prefix that stands for a key; None if it is listed by itself."""
-    at = key.find(delimiter, len(prefix)) if delimiter and key.startswith(prefix) else -1
+    if not delimiter or not key.startswith(prefix):
+        return None
+    at = key.find(delimiter, len(prefix))
     return None if at < 0 else key[: at + len(delimiter)]
 
 
 def after_all(prefix: str) -> str | None:
     """Return the first key after all that have a prefix; None if there is none."""
-    if not (prefix := prefix.rstrip(chr(sys.maxunicode))):
+    prefix = prefix.rstrip(chr(sys.maxunicode))
+    if not prefix:
         return None
     following = ord(prefix[-1]) + 1
     return prefix[:-1] + chr(_SURROGATES.stop if following in _SURROGATES else following)
@@ -150,7 +158,7 @@ class Listing:
             try:
                 await call.require_bucket(call.target)
             except DeniedError:
-                if page.first_key() is None:  # Otherwise the listing was allowed, as a public part of the bucket.
+                if not page.was_allowed:  # Otherwise the policy allows listing only a part of the bucket.
                     raise
         return page
 
@@ -212,7 +220,8 @@ async def _list_objects_v2(call: S3Call) -> Response:
     listing = Listing(call)
     token = call.query.get("continuation-token")
     after = call.query.get("start-after")
-    page = await listing.page(key_in_token(token) if token else after or "")
+    marker = key_in_token(token) if token else after
+    page = await listing.page(marker or "")
     return listing.response(
         "ListBucketResult",
         page,

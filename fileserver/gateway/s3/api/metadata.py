@@ -73,21 +73,28 @@ def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
         if name not in CONTENT_HEADERS:
             key = _user_attribute(name)
             user_bytes += len(name) - len(_USER) + len(value)
-        text = attributes[key] = value if value.isascii() else _text_of(value)
+        text = value if value.isascii() else _text_of(value)
+        attributes[key] = text
         size_bytes += len(key) + len(text.encode())
-    if user_bytes > _USER_BYTES_MAX or size_bytes > _HEADER_BYTES_MAX:
-        size, most = (user_bytes, _USER_BYTES_MAX) if user_bytes > _USER_BYTES_MAX else (size_bytes, _HEADER_BYTES_MAX)
-        raise S3Error("MetadataTooLarge", "The metadata headers are too large.", Size=size, MaxSizeAllowed=most)
+    if user_bytes > _USER_BYTES_MAX:
+        raise _headers_too_large(user_bytes, _USER_BYTES_MAX)
+    if size_bytes > _HEADER_BYTES_MAX:
+        raise _headers_too_large(size_bytes, _HEADER_BYTES_MAX)
     if "aws-chunked" in attributes.get("content-encoding", ""):  # This coding is only for the request.
         codings = [each for each in attributes.pop("content-encoding").split(",") if each.strip() != "aws-chunked"]
         if codings:
             attributes["content-encoding"] = ",".join(codings).strip()
-    if tags.HEADER in headers and (stored := tags.from_header(headers[tags.HEADER])):
+    stored = tags.from_header(headers[tags.HEADER]) if tags.HEADER in headers else ""
+    if stored:
         attributes[TAGS_ATTRIBUTE] = stored
         if size_bytes + len(stored.encode()) > _TAGGED_BYTES_MAX:
             why = f"The metadata and the tags can have {_TAGGED_BYTES_MAX} bytes together."
             raise S3Error("MetadataTooLarge", why, MaxSizeAllowed=_TAGGED_BYTES_MAX)
     return attributes
+
+
+def _headers_too_large(size: int, size_max: int) -> S3Error:
+    return S3Error("MetadataTooLarge", "The metadata headers are too large.", Size=size, MaxSizeAllowed=size_max)
 
 
 def tags_of(attributes: Attributes) -> str:
@@ -135,7 +142,11 @@ def headers_for(attributes: Attributes) -> dict[str, str]:
 
 def digest_attributes(md5: bytes, checksum: tuple[str, str] | None) -> dict[str, str]:
     """Return the attributes that describe content in one piece. ``checksum`` is an algorithm and its value."""
-    return {ETAG_ATTRIBUTE: md5.hex()} | ({CHECKSUM_PREFIX + checksum[0]: checksum[1]} if checksum else {})
+    attributes = {ETAG_ATTRIBUTE: md5.hex()}
+    if checksum:
+        algorithm, value = checksum
+        attributes[CHECKSUM_PREFIX + algorithm] = value
+    return attributes
 
 
 def without_digests(attributes: Mapping[str, str]) -> dict[str, str]:
@@ -164,7 +175,8 @@ def fitting(*choices: Mapping[str, str]) -> Attributes:
     """Return the first of some attributes that a file can have. Raises S3Error if all are too large."""
     for choice in choices:
         room = 0 if choice is choices[-1] else 64  # For the owner and the mode, which the store may add.
-        if attributes_bytes(attributes := tuple(sorted(choice.items()))) + room <= ATTRIBUTES_BYTES_MAX:
+        attributes = tuple(sorted(choice.items()))
+        if attributes_bytes(attributes) + room <= ATTRIBUTES_BYTES_MAX:
             return attributes
     raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
 
@@ -217,7 +229,11 @@ def parts_of(file: File) -> list[int]:
     """Return the sizes of an object's parts; nothing unless its attributes have sizes that add up."""
     sizes: list[int] = []
     for run in dict(file.attributes).get(PARTS_ATTRIBUTE, "").split(","):
-        if (match := _match_run(run)) is None or len(sizes) + (count := int(match[2] or 1)) > PARTS_MAX:
+        match = _match_run(run)
+        if match is None:
+            return []
+        count = int(match[2] or 1)
+        if len(sizes) + count > PARTS_MAX:
             return []
         sizes += [int(match[1])] * count
     return sizes if sum(sizes) == file.size else []

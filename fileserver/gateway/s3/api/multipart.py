@@ -91,7 +91,8 @@ async def _call_for_upload(call: S3Call, request_for: Callable[[bytes], Request]
     """Send a request with the id of the upload. Raises NoSuchUpload or NoSuchBucket."""
     try:
         with _requiring_upload(call):
-            if not is_upload_id(upload_id := call.query["uploadId"].encode()):
+            upload_id = call.query["uploadId"].encode()
+            if not is_upload_id(upload_id):
                 raise _no_such_upload(call)
             return await call.sender.upstream.call(request_for(upload_id))
     except S3Error:
@@ -191,13 +192,17 @@ async def upload_part(call: S3Call) -> Response:
     payload = call.content()
     with _requiring_upload(call):
         scheme = scheme_of(upload)
-        if scheme is not None and (algorithm := payload.verifier.ensure_checksum(scheme.algorithm)) != scheme.algorithm:
-            raise _wrong_algorithm(scheme, algorithm)
+        if scheme is not None:
+            algorithm = payload.verifier.ensure_checksum(scheme.algorithm)
+            if algorithm != scheme.algorithm:
+                raise _wrong_algorithm(scheme, algorithm)
         part = partial(PutPart, upload.name, upload.id, part_number, size_max=size_max)
         await payload.send(part, lambda: _part_attributes(payload.md5, payload.checksum))
-    checksum = payload.checksum
-    headers = {checksums.HEADER_PREFIX + checksum[0]: checksum[1]} if checksum else {}
-    return Response(200, {"ETag": f'"{payload.md5.hex()}"', **headers})
+    headers = {"ETag": f'"{payload.md5.hex()}"'}
+    if payload.checksum:
+        algorithm, value = payload.checksum
+        headers[checksums.HEADER_PREFIX + algorithm] = value
+    return Response(200, headers)
 
 
 def _wrong_algorithm(scheme: Scheme, algorithm: str) -> S3Error:
@@ -217,7 +222,8 @@ async def copy_part(call: S3Call) -> Response:
         start, length = _copied_range(call.request.headers.get(_RANGE_HEADER), file.size)
         with suppress(NoSuchFileError, VersionError), _requiring_upload(call):  # The source has changed.
             query = ReadRange(source.name, start, length, file.version)
-            attributes = _part_attributes(*await digests_of(call, query, scheme.algorithm if scheme else None))
+            md5, checksum = await digests_of(call, query, scheme.algorithm if scheme else None)
+            attributes = _part_attributes(md5, checksum)
             place = upload.name, upload.id, part_number
             copy = CopyPart(source.name, file.version, start, length, *place, size_max, attributes)
             await call.sender.upstream.call(Proposal((copy,)))
@@ -253,7 +259,9 @@ async def complete_upload(call: S3Call) -> Response:
         attributes, result = await _complete(call, choices)
     except S3Error as error:
         # A client that repeats its request must not be told that it has lost against itself.
-        file = await call.lookup(target.name) if error.code in ("NoSuchUpload", "PreconditionFailed") else None
+        if error.code not in ("NoSuchUpload", "PreconditionFailed"):
+            raise
+        file = await call.lookup(target.name)
         made = {(_UPLOAD_ATTRIBUTE, call.query["uploadId"]), (ETAG_ATTRIBUTE, _combined_etag(choices))}
         if file is None or not made.issubset(file.attributes):
             raise
@@ -270,7 +278,8 @@ async def complete_upload(call: S3Call) -> Response:
 
 def _parse_choices(root: Element | None) -> list[_Choice]:
     choices = []
-    for part in [] if root is None else root.findall("Part"):
+    parts = [] if root is None else root.findall("Part")
+    for part in parts:
         fields = {child.tag: (child.text or "").strip() for child in part}
         if "PartNumber" not in fields or "ETag" not in fields:
             raise S3Error("MalformedXML", "Each Part needs a PartNumber and an ETag.")
@@ -372,20 +381,21 @@ def _object_checksum(
 ) -> dict[str, str]:
     """Compute the object's checksum if it has one, check it against the headers, and return it as an attribute."""
     stated = checksums.checksum_in(headers)
+    stated_algorithm, stated_value = stated or ("", "")
     stated_type = headers.get(_TYPE_HEADER, "").upper()
     if scheme is None:
         if stated is None:
             return {}
-        is_composite = "-" in stated[1] or stated[0] not in checksums.CRCS
-        scheme = Scheme(stated[0], _COMPOSITE if is_composite else _FULL_OBJECT)
+        is_composite = "-" in stated_value or stated_algorithm not in checksums.CRCS
+        scheme = Scheme(stated_algorithm, _COMPOSITE if is_composite else _FULL_OBJECT)
     elif scheme.type == _COMPOSITE and not all(choice.checksums for choice in choices):
         raise S3Error("InvalidRequest", f"List each part with its {scheme.algorithm.upper()} checksum.")
-    if stated is not None and stated[0] != scheme.algorithm:
-        raise _wrong_algorithm(scheme, stated[0])
+    if stated is not None and stated_algorithm != scheme.algorithm:
+        raise _wrong_algorithm(scheme, stated_algorithm)
     if stated_type not in ("", scheme.type):
         raise S3Error("BadDigest", f"The upload has a checksum of the type {scheme.type}.")
     value = _combined_checksum(scheme, parts)
-    if stated is not None and stated[1] not in (value, value.partition("-")[0]):
+    if stated is not None and stated_value not in (value, value.partition("-")[0]):
         raise S3Error("BadDigest", f"The object doesn't match its {scheme.algorithm.upper()} checksum.")
     return {CHECKSUM_PREFIX + scheme.algorithm: value}
 

@@ -34,7 +34,10 @@ async def list_parts(call: S3Call) -> Response:
     upload = await find_upload(call, count, after)
     last = max(upload.parts, default=after)
     scheme = scheme_of(upload)
-    is_truncated = 0 < count == len(upload.parts) and bool((await find_upload(call, 1, last)).parts)
+    is_truncated = False
+    if 0 < count == len(upload.parts):
+        following = await find_upload(call, count=1, after=last)
+        is_truncated = bool(following.parts)
     return xml_response(
         "ListPartsResult",
         xml.fields(Bucket=call.target.bucket, Key=call.target.key, UploadId=upload.id.decode()),
@@ -100,7 +103,12 @@ async def _entries(
     whole_prefix = (folder + prefix).encode()
     group = common_prefix(marker, prefix, delimiter)
     while len(whole_prefix) <= PATH_BYTES_MAX:
-        start = after_all(group) if group is not None else marker if id_marker or not marker else f"{marker}\0"
+        if group is not None:
+            start = after_all(group)
+        elif marker and not id_marker:
+            start = f"{marker}\0"  # Skip all uploads of that key.
+        else:
+            start = marker
         if start is None:
             return
         after = id_marker.encode() if group is None else b""
@@ -111,7 +119,11 @@ async def _entries(
             id_marker = upload.id.decode()
             previous = group
             group = common_prefix(marker, prefix, delimiter)
-            if marker.startswith(prefix) and (group is None or group != previous):
-                yield (marker, upload) if group is None else (group, None)
+            if not marker.startswith(prefix):
+                continue
+            if group is None:
+                yield marker, upload
+            elif group != previous:
+                yield group, None
         if len(uploads) < LISTED_MAX:
             return

@@ -93,18 +93,20 @@ async def copy_object(call: S3Call) -> Response:
         )
         stored = metadata.checksums_of(file.attributes)
         has_parts = "-" in values.get(ETAG_ATTRIBUTE, "")  # As at Amazon, the copy is in one piece even then.
-        if algorithm not in (None, *stored) or (has_parts and (algorithm or file.size <= _HASHED_BYTES_MAX)):
+        lacks_checksum = algorithm is not None and algorithm not in stored
+        must_rehash_parts = has_parts and (algorithm is not None or file.size <= _HASHED_BYTES_MAX)
+        if lacks_checksum or must_rehash_parts:
             query = ReadRange(source.name, 0, file.size, file.version)
             digests = await digests_of(call, query, algorithm or min(stored, default=None))
             values = metadata.without_digests(values) | metadata.digest_attributes(*digests)
         attributes = metadata.fitting(values)
         keeps_all = new_tags is None and attributes == file.attributes
         given = () if keeps_all else attributes
-        commands: tuple[Command, ...] = (
-            (CopyVersion(source.name, file.version, target.name, given, keeps_all),)
-            if is_kept
-            else (Check(source.name, file.version), Copy(source.name, target.name, given, keeps_all))
-        )
+        commands: tuple[Command, ...]
+        if is_kept:
+            commands = (CopyVersion(source.name, file.version, target.name, given, keeps_all),)
+        else:
+            commands = (Check(source.name, file.version), Copy(source.name, target.name, given, keeps_all))
         if keeps_all or new_tags is not None:
             reply = await call.commit(*checks, *commands)
         else:
@@ -116,7 +118,8 @@ async def copy_object(call: S3Call) -> Response:
 
     result, source_headers = await write_conditionally(call, copy)
     with suppress(ClientError):  # The copy has been made, and only its exact date is missing.
-        if (current := await call.lookup(target.name)) is not None and current.version == result.version:
+        current = await call.lookup(target.name)
+        if current is not None and current.version == result.version:
             result = current
     return xml_response(
         "CopyObjectResult",

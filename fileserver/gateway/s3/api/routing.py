@@ -147,7 +147,12 @@ def handler_for(call: S3Call) -> Handler:
     request = call.request
     target = call.target
     method = "COPY" if request.method == "PUT" and COPY_SOURCE in request.headers else request.method
-    kind = "object" if target.key else "bucket" if target.bucket else "service"
+    if target.key:
+        kind = "object"
+    elif target.bucket:
+        kind = "bucket"
+    else:
+        kind = "service"
     subresources = _subresources(call) if call.query else ()
     route = _ROUTES.get(" ".join((method, kind, *subresources)))
     if route is None or request.method not in _METHODS:
@@ -165,13 +170,16 @@ def handler_for(call: S3Call) -> Handler:
     ):
         raise invalid_argument("versionId", call.query["versionId"], "This operation doesn't accept a version id.")
     is_storing = request.method in ("PUT", "POST")
-    for name in filter(_is_guarded_or_stored if is_storing else _GUARDED_HEADERS.match, request.headers):
+    must_be_evaluated = _is_guarded_or_stored if is_storing else _GUARDED_HEADERS.match
+    for name in filter(must_be_evaluated, request.headers):
         if name not in route.headers:
             value = request.headers[name]
             is_default = value.lower() in _DEFAULTS.get(name, ()) or (not value and "if-" not in name)
             if not is_default:
                 raise S3Error("NotImplemented", f"The header {name} isn't supported in this request.", Header=name)
-    return partial(_with_acl, route.handler) if is_storing and acls.HEADER in request.headers else route.handler
+    if is_storing and acls.HEADER in request.headers:
+        return partial(_with_acl, route.handler)
+    return route.handler
 
 
 async def _with_acl(handler: Handler, call: S3Call) -> Response:
@@ -209,5 +217,7 @@ def _subresources(call: S3Call) -> list[str]:
         names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in CONDITION_HEADERS)
         if PATH_PARAMETER in call.query and not call.target.bucket:
             return [PATH_PARAMETER, *names]
-        return names and names + [name for name in _ITEMS if name in call.query]
+        if names:
+            names += [name for name in _ITEMS if name in call.query]
+        return names
     return sorted((name for name in call.query if not _is_harmless(name)), key=lambda name: (name in _ITEMS, name))

@@ -31,7 +31,11 @@ async def list_versions(call: S3Call) -> Response:
     page = await _read_page(call, listing, key, await _first_id_listed(call, key, version))
     if not page.has_seen_files:
         await call.require_bucket(call.target)
-    ends_with_version = page.is_truncated and page.entries and page.entries[-1][0] == page.last
+    next_version = None
+    if page.is_truncated and page.entries:
+        last_key, last_version = page.entries[-1]
+        if last_key == page.last:  # Otherwise the page ends with a common prefix.
+            next_version = id_of(last_version)
     return listing.response(
         "ListVersionsResult",
         page,
@@ -39,7 +43,7 @@ async def list_versions(call: S3Call) -> Response:
         listing.key_field("KeyMarker", key),
         xml.field("VersionIdMarker", version),
         listing.key_field("NextKeyMarker", page.last if page.is_truncated else None),
-        xml.field("NextVersionIdMarker", id_of(page.entries[-1][1]) if ends_with_version else None),
+        xml.field("NextVersionIdMarker", next_version),
     )
 
 
@@ -52,7 +56,8 @@ async def _first_id_listed(call: S3Call, key: str, text: str) -> int:
         raise invalid_argument("version-id-marker", text, "A version-id-marker needs a key-marker.")
     if version_id != NULL_ID:
         return version_id
-    if len(path := f"{call.target.bucket}/{key}".encode()) <= PATH_BYTES_MAX:
+    path = f"{call.target.bucket}/{key}".encode()
+    if len(path) <= PATH_BYTES_MAX:
         with suppress(DeniedError):
             if (version := await find_version(call, name_of(path), NULL_ID)) is not None:
                 return version.id

@@ -177,11 +177,14 @@ async def version_headers(call: S3Call, version: Version) -> dict[str, str]:
     created_us = max(file.modified_us, file.renamed_us)
     rules = await call.rules(target)
     expiry = first_expiry(rules.lifecycle, target.key.encode(), file.size, max(created_us, rules.restored_us))
+    if expiry is None or not version.is_latest:
+        return headers
+    expiry_us, rule_id = expiry
     # A file with an expiry of its own may not last until the rule's date. Replies count deadlines from the present.
     end_us = time.time_ns() // 1000 + file.deadline_us if file.deadline_us else _YEAR_10000_US
-    if version.is_latest and expiry is not None and expiry[0] < min(end_us, _YEAR_10000_US):
-        date = http_date(expiry[0] // MICROSECONDS)
-        headers["x-amz-expiration"] = f'expiry-date="{date}", rule-id="{quote(expiry[1])}"'
+    if expiry_us < min(end_us, _YEAR_10000_US):
+        date = http_date(expiry_us // MICROSECONDS)
+        headers["x-amz-expiration"] = f'expiry-date="{date}", rule-id="{quote(rule_id)}"'
     return headers
 
 
@@ -192,7 +195,8 @@ async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
     name = call.target.name
     headers = {}
     with suppress(ClientError):  # The change has been made, so the request must not fail any more.
-        if (rules := await call.rules(call.target)).affect(name):
+        rules = await call.rules(call.target)
+        if rules.affect(name):
             if rules.state_of(name) is RuleState.KEEPING:
                 headers = {ID_HEADER: format_id(expect(int, result))}
             if (version := await find_version(call, name, expect(int, result))) is not None:
@@ -203,6 +207,9 @@ async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
 async def abort_headers(call: S3Call, began_us: int) -> dict[str, str]:
     """Return the headers that say when a lifecycle rule aborts an upload of the target."""
     abort = first_abort((await call.rules(call.target)).lifecycle, call.target.key.encode(), began_us)
-    if abort is None or abort[0] >= _YEAR_10000_US:
+    if abort is None:
         return {}
-    return {"x-amz-abort-date": http_date(abort[0] // MICROSECONDS), "x-amz-abort-rule-id": header_value(abort[1])}
+    abort_us, rule_id = abort
+    if abort_us >= _YEAR_10000_US:
+        return {}
+    return {"x-amz-abort-date": http_date(abort_us // MICROSECONDS), "x-amz-abort-rule-id": header_value(rule_id)}

@@ -38,7 +38,10 @@ _OWNERSHIP_ROOT: Final = "OwnershipControls"
 
 async def require_true(call: S3Call, acl: str) -> None:
     """Raise S3Error unless a canned ACL holds for the target already. A private one takes no request to the server."""
-    if acl.lower() not in _PRIVATE and (error := _refusal(call, acl.lower(), await call.settings())):
+    if acl.lower() in _PRIVATE:
+        return
+    error = _refusal(call, acl.lower(), await call.settings())
+    if error is not None:
         await call.sender.upstream.call(MayWrite(call.target.name))  # Only writers learn of the settings.
         raise error
 
@@ -52,7 +55,12 @@ def _refusal(call: S3Call, acl: str, settings: BucketSettings) -> S3Error | None
     if acl != _PUBLIC_READ:
         why = as_typed("The only ACLs are private and public-read. Give other permissions with bin/fs users.")
         return S3Error("NotImplemented", why, Header=HEADER)
-    level, action = (GET, "s3:GetObject for this key") if target.key else (LIST, "s3:ListBucket")
+    if target.key:
+        level = GET
+        action = "s3:GetObject for this key"
+    else:
+        level = LIST
+        action = "s3:ListBucket"
     if not settings.allows(level, target.name):
         why = f"An ACL can't make anything public. First allow everybody {action}, with PutBucketPolicy."
         return S3Error("NotImplemented", why, Header=HEADER)

@@ -50,9 +50,11 @@ _MINIMUMS: Final = ("all_storage_classes_128K", "varies_by_storage_class")
 async def get_lifecycle(call: S3Call) -> Response:
     """Answer GetBucketLifecycleConfiguration."""
     await call.require_readable_bucket()
-    if not (rules := (await call.rules(call.target)).lifecycle):
+    rules = (await call.rules(call.target)).lifecycle
+    if not rules:
         raise S3Error("NoSuchLifecycleConfiguration", "The bucket lifecycle isn't set.", BucketName=call.target.bucket)
-    minimum = _MINIMUMS[_MINIMUMS[1] in rules[0].spelling.split()]
+    default, alternative = _MINIMUMS
+    minimum = alternative if alternative in rules[0].spelling.split() else default
     return xml_response(_ROOT, *map(_format_rule, rules), headers={_MINIMUM_HEADER: minimum})
 
 
@@ -64,7 +66,8 @@ async def put_lifecycle(call: S3Call) -> Response:
     rules = _parse_rules(await call.document(_ROOT))
     if minimum != _MINIMUMS[0]:
         rules[0] = rules[0]._replace(spelling=f"{rules[0].spelling} {minimum}")
-    if len(content := encode_lifecycle(rules)) > LIFECYCLE_BYTES_MAX:
+    content = encode_lifecycle(rules)
+    if len(content) > LIFECYCLE_BYTES_MAX:
         raise S3Error("InvalidRequest", f"The rules take over {LIFECYCLE_BYTES_MAX} bytes. Use fewer or shorter ones.")
     await call.require_bucket(call.target)
     await call.sender.upstream.change(SetLifecycle(call.target.marker, content))
@@ -147,7 +150,8 @@ def _parse_rule(element: Element) -> LifecycleRule:
 
 
 def _action(element: Element, required: str, *optional: str) -> dict[str, Element]:
-    if required not in (fields := _children(element, required, *optional)):
+    fields = _children(element, required, *optional)
+    if required not in fields:
         raise S3Error("MalformedXML", f"{element.tag} needs the element {required}.")
     return fields
 
@@ -177,10 +181,12 @@ def _with_filter(rule: LifecycleRule, fields: dict[str, Element]) -> LifecycleRu
 
 def _with_expiration(rule: LifecycleRule, fields: dict[str, Element]) -> LifecycleRule:
     if _MARKERS in fields:
-        if (text := _text(fields[_MARKERS]).strip()) not in ("true", "false"):
+        text = _text(fields[_MARKERS]).strip()
+        if text not in ("true", "false"):
             raise S3Error("MalformedXML", f"{_MARKERS} must be true or false.")
         rule = rule._replace(expires_markers=text == "true", spelling=f"{rule.spelling} {_MARKERS}")
-    if not fields or ("Days" in fields) + ("Date" in fields) + rule.expires_markers > 1:
+    triggers = ["Days" in fields, "Date" in fields, rule.expires_markers]
+    if not fields or triggers.count(True) > 1:
         raise S3Error("MalformedXML", f"Expiration needs exactly one of Days, Date and {_MARKERS}.")
     date_us = _midnight_us(_text(fields["Date"]).strip()) if "Date" in fields else 0
     return rule._replace(days=_number(fields, "Days"), date_us=date_us)
@@ -208,7 +214,8 @@ def _format_rule(rule: LifecycleRule) -> str:
         + xml.field(_BELOW, rule.size_below or None)
     )
     for wrapper in ("And", "Filter"):
-        selection = xml.element(wrapper, selection) if wrapper in words else selection
+        if wrapper in words:
+            selection = xml.element(wrapper, selection)
     actions = (
         xml.field("Days", rule.days or None)
         + xml.field("Date", xml_date(rule.date_us) if rule.date_us else None)

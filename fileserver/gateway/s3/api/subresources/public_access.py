@@ -78,10 +78,11 @@ async def get_block(call: S3Call) -> Response:
 async def put_block(call: S3Call) -> Response:
     """Answer PutPublicAccessBlock. A flag that is left out is false."""
     document = await call.document(_BLOCK_ROOT)
-    values = {
-        each.tag: _BOOLEANS.get((each.text or "").strip().lower()) for each in ([] if document is None else document)
-    }
-    if document is None or len(values) < len(document) or values.keys() - _FLAGS or None in values.values():
+    elements = [] if document is None else list(document)
+    values = {each.tag: _BOOLEANS.get((each.text or "").strip().lower()) for each in elements}
+    has_repeats = len(values) < len(elements)
+    unknown_flags = values.keys() - _FLAGS
+    if document is None or has_repeats or unknown_flags or None in values.values():
         raise S3Error("MalformedXML", f"Send a {_BLOCK_ROOT} with true or false for any of {', '.join(_FLAGS)}.")
     await bucket_settings.change_settings(call, partial(_replaced, call, BLOCK, " ".join(filter(values.get, _FLAGS))))
     return Response(200)

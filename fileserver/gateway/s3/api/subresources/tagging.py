@@ -47,7 +47,8 @@ async def _replace(call: S3Call, stored: str) -> dict[str, str]:
     for _ in attempts():
         version = await versions.require_readable_version(call)
         with suppress(NoSuchFileError):  # The version was deleted meanwhile.
-            return await _id_headers(call, version, await _store(call, version.file, stored))
+            tagged_version = await _store(call, version.file, stored)
+            return await _id_headers(call, version, tagged_version)
     raise AssertionError("the last attempt raises an error")
 
 
@@ -64,7 +65,9 @@ async def _store(call: S3Call, file: File, stored: str) -> int:
 
 async def _id_headers(call: S3Call, known: Version, number: int) -> dict[str, str]:
     with suppress(ClientError):  # The change has been made, so the request must not fail any more.
-        tagged = known if number == known.file.version else await versions.find_version(call, call.target.name, number)
+        tagged: Version | None = known
+        if number != known.file.version:
+            tagged = await versions.find_version(call, call.target.name, number)
         return await versions.id_headers(call, call.target, tagged, versions.ID_HEADER)
     return {}
 

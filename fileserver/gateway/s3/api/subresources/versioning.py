@@ -22,7 +22,9 @@ async def get_versioning(call: S3Call) -> Response:
     await call.require_reader()
     await require_bucket_or_versions(call, call.target)
     rule = (await call.rules(call.target)).rule_for(call.target.marker)
-    status = None if rule is None else "Enabled" if rule.state is RuleState.KEEPING else "Suspended"
+    status = None
+    if rule is not None:
+        status = "Enabled" if rule.state is RuleState.KEEPING else "Suspended"
     return xml_response(_ROOT, xml.field("Status", status))
 
 
