@@ -28,7 +28,11 @@ def main() -> None:
     heap.reuse_buffers()
     sys.setswitchinterval(0.0005)  # While a thread computes, the loop waits this long before each of its callbacks.
     server_id = int(sys.argv[1])
-    file, bytes_max = (Path(sys.argv[2]), int(sys.argv[3])) if sys.argv[2:] else (None, 0)
+    file = None
+    bytes_max = 0
+    if len(sys.argv) == 4:
+        file = Path(sys.argv[2])
+        bytes_max = int(sys.argv[3])
     context = {"server": server_id, "process": "web"}
     with server_log.configure(file, to_stderr=file is None, context=context, bytes_max=bytes_max):
         logging.getLogger().setLevel(logging.WARNING)  # The server process logs renewed certificates itself.

@@ -76,7 +76,7 @@ class AsyncioChannel(asyncio.Protocol):
         finally:
             if timer is not None:
                 timer.cancel()
-        return self._waiter is None
+        return self._waiter is None  # `_wake` clears it, but the timer doesn't.
 
     # For the transport
 
@@ -119,4 +119,5 @@ async def open_channel(host: str, port: int, tls: SSLContext | None = None) -> A
     """Connect to the client port of a server. Raises OSError."""
     name = None if tls is None else certified_name(host)
     loop = asyncio.get_running_loop()
-    return (await loop.create_connection(AsyncioChannel, host, port, ssl=tls, server_hostname=name))[1]
+    _, channel = await loop.create_connection(AsyncioChannel, host, port, ssl=tls, server_hostname=name)
+    return channel

@@ -31,7 +31,8 @@ class BlobFile:
     def close(self) -> None:
         """Close the file if it has been opened."""
         if self._opened is not None:
-            self._opened[0].close()
+            file, _ = self._opened
+            file.close()
 
     async def read(self, start: int, end: int) -> bytearray | None:
         """Return a range of the blob; None if its file is missing, damaged or can't be opened."""
@@ -41,13 +42,15 @@ class BlobFile:
             if self._opened is None:
                 self._opened = await asyncio.to_thread(self._open)  # This also gives the other connections a turn.
             file, footer = self._opened
-            data = bytearray(min(end + -end % BLOCK_BYTES, self._id.size) - offset)
+            block_end = end + -end % BLOCK_BYTES  # Checksums cover whole blocks, so round up.
+            data = bytearray(min(block_end, self._id.size) - offset)
             if not _fill_from_cache(file, data, offset):
                 await asyncio.to_thread(_fill, file, data, offset)
             check_blocks(self._id, footer, _blocks_in(data, first))
         except (OSError, BlobDamaged):
             return None
-        del data[end - offset :], data[: start - offset]
+        del data[end - offset :]
+        del data[: start - offset]
         return data
 
     def _open(self) -> tuple[FileIO, bytes]:

@@ -37,7 +37,10 @@ async def open_range(
         return content_of(await upstream.download(ReadRange(name, start, length, version)), beginning)
     query = Locate(name, start, length, version)
     pieces = _read(upstream.blob_directory, await upstream.download(query), query)
-    return _chained(beginning or await anext(pieces), pieces)  # Until the first byte is sent, a loss can be explained.
+    if beginning:
+        return _chained(beginning, pieces)
+    first = await anext(pieces)  # Read it now, while a failure can still be reported with an error status.
+    return _chained(first, pieces)
 
 
 async def _chained(first: bytes | bytearray, rest: Pieces) -> Pieces:
@@ -67,7 +70,8 @@ async def _read(directory: Path, download: Download, query: Locate) -> Pieces:
                     async for piece in from_server(sent, offset):
                         yield piece
                 yield step
-                start, sent = end, offset + end - start
+                sent = offset + end - start
+                start = end
     if sent < query.start + query.length:
         async for piece in from_server(sent, query.start + query.length):
             yield piece

@@ -25,7 +25,8 @@ async def connect_privately(
     """Return a new connection for the line protocol. ``writer`` is that of the channel. Raises OSError."""
     turns = 0
     while writer.transport.get_write_buffer_size():  # The message would end up in the middle of another.
-        if (turns := turns + 1) > _TURNS_MAX:
+        turns += 1
+        if turns > _TURNS_MAX:
             raise BlockingIOError("the server process doesn't respond")
         await asyncio.sleep(0)
     ours, theirs = socket.socketpair()
@@ -35,7 +36,8 @@ async def connect_privately(
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_BYTES)
             send_introduction(ours, address, certified_user)
             socket.send_fds(channel, [b"\n"], [theirs.fileno()])
-        return (await asyncio.get_running_loop().create_unix_connection(AsyncioChannel, sock=ours))[1]
+        _, connection = await asyncio.get_running_loop().create_unix_connection(AsyncioChannel, sock=ours)
+        return connection
     except BaseException:
         ours.close()
         raise

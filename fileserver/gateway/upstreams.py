@@ -62,19 +62,17 @@ class _Sender:
         address, certified_user, user, credential, sign_in = principal
         driver = AsyncioDriver(partial(connect, address, certified_user))
         name = user or certified_user or address.encode()
-        self.counted, self.uncounted = (
-            PipeliningSession(
-                driver,
-                [_OwnServer("server", 0)],
-                timeout_seconds,
-                retry=retry,
-                greeting=[*filter(None, [sign_in]), ActAs(name or b"-", credential, is_counted)],
-            )
-            for is_counted in (True, False)
-        )
+
+        def new_session(*, is_counted: bool) -> PipeliningSession:
+            act_as = ActAs(name or b"-", credential, is_counted)
+            greeting: list[SignIn | ActAs] = [act_as] if sign_in is None else [sign_in, act_as]
+            return PipeliningSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
+
+        self.counted: Final = new_session(is_counted=True)
+        self.uncounted: Final = new_session(is_counted=False)
         self.credential: Final = credential
         self._user = (user or certified_user).decode("utf-8", "backslashreplace")
-        self._claimed_user = sign_in and sign_in.name
+        self._claimed_user = None if sign_in is None else sign_in.name
         self.made_at: Final = time.monotonic()
         self.was_used = True
         self.is_retired = False
@@ -193,11 +191,12 @@ class Upstreams:
             sender.retire()
         if sender is None or sender.is_retired:
             sender = self._new_sender(principal)
-        self._senders[principal] = sender
-        sender.was_used = True  # The least recently used one comes first.
+        self._senders[principal] = sender  # Reinserting it keeps the least recently used sender first.
+        sender.was_used = True
         if len(self._senders) > _SENDERS_MAX:
             self._senders.pop(next(iter(self._senders))).retire()
-        self._timer = self._timer or asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)
         return Upstream(sender, self._blob_directory)
 
     async def status(self) -> ServerStatus | None:
@@ -209,15 +208,17 @@ class Upstreams:
     def close(self) -> None:
         """Close the idle connections of all senders."""
         while self._senders:
-            self._senders.popitem()[1].retire()
+            _, sender = self._senders.popitem()
+            sender.retire()
 
     def _retire_unused(self) -> None:
         for principal, sender in [*self._senders.items()]:
             if not sender.was_used:
                 self._senders.pop(principal).retire()
             sender.was_used = False
-        loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(_UNUSED_SECONDS, self._retire_unused) if self._senders else None
+        self._timer = None
+        if self._senders:
+            self._timer = asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)
 
 
 async def ask_member(upstream: Upstream, server_id: int, request: GetStatus | Top) -> Mapping[str, Any] | str | None:

@@ -30,7 +30,9 @@ def refusal() -> Problem:
 
 def is_spare(descriptor: int) -> bool:
     """Return whether a new file is one of those that are kept for probes. The system always takes the lowest number."""
-    return descriptor >= resource.getrlimit(resource.RLIMIT_NOFILE)[0] * 7 // 8 > 0
+    files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    first_spare = files_max * 7 // 8
+    return 0 < first_spare <= descriptor
 
 
 def refuse_spare(descriptor: int) -> None:
@@ -57,8 +59,9 @@ class Budget:
         former_user, former_bytes = self._held.pop(holder, (user, 0))
         self._add(former_user, -former_bytes)
         if size_bytes:
-            self._held[holder] = user, max(size_bytes, self._least_bytes)
-            self._add(*self._held[holder])
+            charged_bytes = max(size_bytes, self._least_bytes)
+            self._held[holder] = user, charged_bytes
+            self._add(user, charged_bytes)
 
     def _add(self, user: str, size_bytes: int) -> None:
         self._used_bytes += size_bytes
@@ -68,4 +71,6 @@ class Budget:
 
     def fullness(self, user: str | None = None) -> float:
         """Return which part of the budget is used, or of a user's share if that is more."""
-        return max(self._used_bytes, 0 if user is None else 2 * self._by_user[user]) / self._bytes_max
+        if user is None:
+            return self._used_bytes / self._bytes_max
+        return max(self._used_bytes, 2 * self._by_user[user]) / self._bytes_max

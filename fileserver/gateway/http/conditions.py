@@ -65,7 +65,11 @@ class Conditions:
             return None
         match, none_match = (tags_in(name, headers[name]) if name in headers else None for name in names[:2])
         since, until = (date_in(name, headers[name]) if name in headers else None for name in names[2:])
-        return cls(match, none_match, since if none_match is None else None, until if match is None else None)
+        if none_match is not None:
+            since = None
+        if match is not None:
+            until = None
+        return cls(match, none_match, since, until)
 
     @property
     def has_dates(self) -> bool:
@@ -96,7 +100,10 @@ def requested_range(headers: Mapping[str, str], file: File, etag: str) -> tuple[
 
     A malformed range, or several, are answered with the whole file, as RFC 9110 allows.
     """
-    if "range" not in headers or (match := match_range(headers["range"])) is None:
+    if "range" not in headers:
+        return None
+    match = match_range(headers["range"])
+    if match is None:
         return None
     if_range = headers.get("if-range", etag)
     if if_range != etag and parse_date(if_range) != (file.modified_us // MICROSECONDS or -1):

@@ -41,7 +41,10 @@ _VIEWER_POLICY: Final = "default-src 'none'; media-src 'self'; object-src 'self'
 def _essence(media_type: str) -> str | None:
     """Return a type in lower case and without its parameters; None if it is malformed or says nothing."""
     match = _match_type(media_type) if len(media_type) <= _TYPE_BYTES_MAX else None
-    return None if match is None or match[1].lower() in _DEFAULTS else match[1].lower()
+    if match is None:
+        return None
+    essence = match[1].lower()
+    return None if essence in _DEFAULTS else essence
 
 
 def policy_for(media_type: str) -> str:
@@ -58,7 +61,7 @@ def attributes_for(media_type: str | None) -> Attributes:
 def type_of(beginning: bytes, attributes: Attributes = ()) -> str:
     """Return the type to serve: the stored one if that is harmless, else a guess from the first `BEGINNING_BYTES`."""
     stored = dict(attributes).get(_ATTRIBUTE, "") if attributes else ""
-    essence = stored and _essence(stored)
+    essence = _essence(stored) if stored else None
     if not essence or _is_active(essence):
         return _guess(beginning)
     may_be_garbled = stored == "text/plain" or (essence.startswith("text/") and not beginning.isascii())

@@ -67,7 +67,9 @@ class Request:
 
     def url_at(self, host: object) -> str:
         """Return the URL of the same request to another server."""
-        target = (self.resource + b"?" * bool(self.raw_query) + self.raw_query).decode("latin-1")
+        target = self.resource.decode("latin-1")
+        if self.raw_query:
+            target += "?" + self.raw_query.decode("latin-1")
         return f"{'https' if self.is_encrypted else 'http'}://{host}{target}"
 
 

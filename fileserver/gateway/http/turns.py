@@ -43,8 +43,10 @@ class Turns:
                 try:
                     yield awaited
                     is_late = monotonic() > self._slice_ends_at and not self._has_time()
-                    if (is_late or self._is_crowded) and (key := kind()) is not None:
-                        yield from self._wait(self._queues[key]).__await__()
+                    if is_late or self._is_crowded:
+                        key = kind()
+                        if key is not None:
+                            yield from self._wait(self._queues[key]).__await__()
                 except BaseException as error:  # noqa: BLE001 - a cancellation or a future's error, meant for the work
                     awaited = work.throw(error)
                 else:
@@ -53,7 +55,8 @@ class Turns:
     async def _wait(self, queue: deque[asyncio.Future[None]]) -> None:
         while True:
             self._is_crowded = True
-            queue.append(future := asyncio.get_running_loop().create_future())
+            future = asyncio.get_running_loop().create_future()
+            queue.append(future)
             await future
             if self._has_time():
                 return
@@ -63,14 +66,16 @@ class Turns:
         if monotonic() > self._slice_ends_at and not self._has_slice:
             self._slice_ends_at = monotonic() + SLICE_SECONDS
             self._has_slice = True
-            self._ending = self._ending or asyncio.get_running_loop().call_soon(self._end_turn)
+            if self._ending is None:
+                self._ending = asyncio.get_running_loop().call_soon(self._end_turn)
         return monotonic() <= self._slice_ends_at
 
     def _end_turn(self) -> None:
         self._has_slice = False
         self._ending = None
         if self._is_crowded:
-            for queue in [self._late] if self._late else self._queues.values():
+            queues = [self._late] if self._late else self._queues.values()
+            for queue in queues:
                 for _ in range(min(len(queue), _WOKEN_MAX)):
                     wake(queue.popleft())
             self._is_crowded = bool(self._late) or any(self._queues.values())

@@ -115,7 +115,11 @@ class RestApi:
         await self._guard.check(partial(self._guard.origins.refusal, method, path, headers))
         if method in ("MOVE", "COPY"):
             await self._guard.check(partial(self._destination_refusal, request), HTTPStatus.BAD_REQUEST)
-        response = (self._own_origin(request) and cors.preflight(request)) or await self._route(request, path)
+        response = None
+        if self._own_origin(request):
+            response = cors.preflight(request)
+        if response is None:
+            response = await self._route(request, path)
         return self._finished(response, request)
 
     def error_response(self, error: Exception, request: Request | None) -> Response:
@@ -126,7 +130,10 @@ class RestApi:
         method = request.method
         if path in probes.PATHS or (method, path) == ("OPTIONS", "/"):  # Some load balancers send the latter.
             return await self._probe(request)
-        handlers = self._routes.get(path) or self._routes.get(path[: path.find("/", 1) + 1] + "*")
+        handlers = self._routes.get(path)
+        if handlers is None:
+            first_segment = path[: path.find("/", 1) + 1]
+            handlers = self._routes.get(first_segment + "*")
         if handlers is None:
             raise problems.nothing_at(path)
         if method not in handlers:
@@ -143,7 +150,9 @@ class RestApi:
         except DeniedError as error:
             raise await self._authenticator.problem_for(error, request) from None
         except NotAppliedError as error:
-            if isinstance(error.error, Redirect) and (status := await self._upstreams.status()):
+            if not isinstance(error.error, Redirect):
+                raise
+            if status := await self._upstreams.status():
                 for server in status.servers:
                     if server.client == error.error.address:
                         return Response(HTTPStatus.TEMPORARY_REDIRECT, {"Location": request.url_at(server.http)})

@@ -68,9 +68,11 @@ def checked_name(path: bytes) -> Name:
     """Return the name of the file with this path. Raises Problem."""
     if not path:
         raise Problem(HTTPStatus.BAD_REQUEST, "the path of the file is missing")
-    if len(path) > PATH_BYTES_MAX or is_too_long(name := name_of(path)):
-        raise Problem(HTTPStatus.BAD_REQUEST, f"the path is longer than {PATH_BYTES_MAX} bytes, which is the limit")
-    return name
+    if len(path) <= PATH_BYTES_MAX:
+        name = name_of(path)
+        if not is_too_long(name):
+            return name
+    raise Problem(HTTPStatus.BAD_REQUEST, f"the path is longer than {PATH_BYTES_MAX} bytes, which is the limit")
 
 
 def compared_path(name: Name) -> bytes:
@@ -108,8 +110,12 @@ def file_and_parameters(request: Request, *known: str, route: bytes = _FILES) ->
     The second form is for paths such as ``..`` and ``a//b``, which browsers and proxies would change in the first.
     """
     path = unquote_to_bytes(request.raw_path).removeprefix(route)
-    given = parameters(request, *known) if path else parameters(request, *known, "name")
-    return checked_name(path or given.get("name", b"")), given
+    if path:
+        given = parameters(request, *known)
+    else:
+        given = parameters(request, *known, "name")
+        path = given.get("name", b"")
+    return checked_name(path), given
 
 
 def destination(request: Request) -> bytes:
@@ -128,7 +134,9 @@ def destination(request: Request) -> bytes:
     if not files or "#" in header or (path and query) or "destination" in request.repeated:
         why = f"Destination must be a percent-encoded URL such as /files/new%20name; it is {header!r}"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
-    return unquote_to_bytes(path) or _parse_query(query, ("name",)).get("name", b"")
+    if path:
+        return unquote_to_bytes(path)
+    return _parse_query(query, ("name",)).get("name", b"")
 
 
 def refuse_body(request: Request, why: str) -> None:

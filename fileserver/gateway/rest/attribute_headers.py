@@ -29,7 +29,10 @@ def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Mapp
         raise Problem(HTTPStatus.BAD_REQUEST, f"{KEEP_HEADER} must be true or false; it is {keeps_all!r}")
     kept = dict(after_edit(old)) if keeps_all == "true" else {}
     if (text := headers.get(MODE_HEADER.lower())) is not None:
-        if not re.fullmatch(MODE_PATTERN, text) or (mode := _mode_in(name, ((MODE_ATTRIBUTE, text),))) is None:
+        mode = None
+        if re.fullmatch(MODE_PATTERN, text):
+            mode = _mode_in(name, ((MODE_ATTRIBUTE, text),))
+        if mode is None:
             raise Problem(HTTPStatus.BAD_REQUEST, f"{MODE_HEADER} must be a mode such as 0600; it is {text!r}")
         kept[MODE_ATTRIBUTE] = format_mode(mode)
     attributes = tuple(sorted((kept | dict(new)).items()))

@@ -50,7 +50,8 @@ def _cookie_credentials(request: Request) -> SignIn | None:
         name, _, value = cookie.strip().partition("=")
         if name == COOKIE:
             with suppress(ValueError):
-                return _credentials(*urlsafe_b64decode(value.strip('"')).rpartition(b":")[::2])
+                user, _, token = urlsafe_b64decode(value.strip('"')).rpartition(b":")
+                return _credentials(user, token)
     return None
 
 
@@ -59,9 +60,11 @@ def _header_credentials(request: Request) -> SignIn | None:
     kind, _, value = request.headers.get("authorization", "").encode("latin-1").partition(b" ")
     with suppress(ValueError):
         if kind.lower() == b"basic":
-            return _credentials(*b64decode(value.strip(), validate=True).rpartition(b":")[::2])
+            user, _, token = b64decode(value.strip(), validate=True).rpartition(b":")
+            return _credentials(user, token)
         if kind.lower() == b"bearer":
-            return _credentials(*value.strip().rpartition(b".")[::2])
+            user, _, token = value.strip().rpartition(b".")
+            return _credentials(user, token)
     return None
 
 
@@ -78,8 +81,11 @@ def _credentials(user: bytes, token: bytes) -> SignIn:
 
 def principal_of(request: Request) -> Principal:
     """Return the sender of a request."""
-    has_credentials = "cookie" in request.headers or "authorization" in request.headers
-    sign_in = (_cookie_credentials(request) or _header_credentials(request)) if has_credentials else None
+    sign_in = None
+    if "cookie" in request.headers:
+        sign_in = _cookie_credentials(request)
+    if sign_in is None and "authorization" in request.headers:
+        sign_in = _header_credentials(request)
     return Principal(request.address, request.certified_user, sign_in=sign_in)
 
 
@@ -151,7 +157,9 @@ class Authenticator:
     async def describe(self, request: Request, _upstream: Upstream) -> Response:
         """Answer a GET."""
         principal = principal_of(request)
-        signed_in = principal.sign_in if principal.sign_in and await self._has_right_token(principal) else None
+        signed_in = None
+        if principal.sign_in and await self._has_right_token(principal):
+            signed_in = principal.sign_in
         user = signed_in.name if signed_in else principal.certified_user
         can_sign_out = bool(signed_in and _cookie_credentials(request))  # Browsers keep the other credentials.
         return json_response(
@@ -165,7 +173,9 @@ class Authenticator:
         if not await self._has_right_token(principal_of(request)._replace(sign_in=given)):
             raise Problem(HTTPStatus.UNAUTHORIZED, _WRONG_TOKEN, {"WWW-Authenticate": _BEARER})
         value = urlsafe_b64encode(b"%b:%b" % (given.name, given.token)).decode()
-        cookie = f"{COOKIE}={value}; {_ATTRIBUTES}{'; Secure' * _uses_https(request)}"
+        cookie = f"{COOKIE}={value}; {_ATTRIBUTES}"
+        if _uses_https(request):
+            cookie += "; Secure"
         return Response(HTTPStatus.NO_CONTENT, {"Set-Cookie": cookie})
 
     async def sign_out(self, _request: Request, _upstream: Upstream) -> Response:

@@ -47,9 +47,11 @@ class Body:
 async def _next_piece(pieces: AsyncIterator[bytes], upload: Upload) -> bytes | None:
     receiving = asyncio.ensure_future(anext(pieces, None))
     try:
-        while not (await asyncio.wait([receiving], timeout=_LOOK_SECONDS))[0]:
-            await upload.send(b"")
-        return receiving.result()
+        while True:
+            done, _ = await asyncio.wait([receiving], timeout=_LOOK_SECONDS)
+            if done:
+                return receiving.result()
+            await upload.send(b"")  # This raises if the server has refused the upload in the meantime.
     finally:
         if not receiving.cancel():
             receiving.exception()  # The server's refusal takes precedence, and asyncio would log this one.
@@ -71,13 +73,15 @@ async def receive(request: Request, size_max: int, present_bytes: int = 0) -> Bo
     async def arriving() -> AsyncIterator[bytes]:
         size = 0
         while piece := await request.receive():
-            check(size := size + len(piece))
+            size += len(piece)
+            check(size)
             yield piece
 
     pieces = verified(arriving(), request)
     if "content-range" in request.headers:  # RFC 9110, 14.5. Otherwise a part would replace the whole file.
         raise Problem(HTTPStatus.BAD_REQUEST, "a part of a file can't be written; leave out Content-Range")
-    check(stated_size := int(request.headers.get("content-length", "").lstrip("0") or 0))
+    stated_size = int(request.headers.get("content-length", "").lstrip("0") or 0)
+    check(stated_size)
     if stated_size > _SMALL_BYTES_MAX:
         return Body(b"", pieces, stated_size)
     beginning = bytearray()

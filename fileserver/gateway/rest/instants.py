@@ -49,8 +49,10 @@ def skips_unknown(given: Mapping[str, bytes]) -> bool:
 
 def headers_for(instant: Instant) -> dict[str, str]:
     """Return the headers that say which instant was chosen."""
-    date = format_date(instant.date_us)
-    return {"At-Version": str(instant.version), **({"At-Date": date} if date else {})}
+    headers = {"At-Version": str(instant.version)}
+    if date := format_date(instant.date_us):
+        headers["At-Date"] = date
+    return headers
 
 
 class _Unknown(Problem):
@@ -58,10 +60,14 @@ class _Unknown(Problem):
 
     def __init__(self, since: Instant, unknown: Unknown, *, has_rule: bool) -> None:
         date = format_date(since.date_us)
-        why = f"the state is completely known only from version {since.version} on" + (f" ({date})" if date else "")
-        hint = "" if has_rule else ", because no rule keeps the versions of all these files; see /rules"
-        hint += "; skip_unknown=true leaves out the unknown files" if unknown else ""
-        super().__init__(HTTPStatus.GONE, why + hint)
+        why = f"the state is completely known only from version {since.version} on"
+        if date:
+            why += f" ({date})"
+        if not has_rule:
+            why += ", because no rule keeps the versions of all these files; see /rules"
+        if unknown:
+            why += "; skip_unknown=true leaves out the unknown files"
+        super().__init__(HTTPStatus.GONE, why)
         self._since: Final = since
         self._unknown: Final = unknown
 
@@ -81,7 +87,10 @@ class Past:
         """Find the instant that ``at`` stands for. With ``partly``, unknown files are in the result, not an error."""
         text = given.get("at", b"")
         is_date = not text.isdigit()
-        when = _date_us(text) if is_date else number(given, "at") or 0
+        if is_date:
+            when = _date_us(text)
+        else:
+            when = number(given, "at") or 0
         async with self.explaining():
             try:
                 return await self._find(when, is_date=is_date)

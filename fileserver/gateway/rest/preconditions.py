@@ -50,13 +50,15 @@ def required_version(conditions: Conditions, file: File | None) -> int | None:
     if file is None:
         if conditions.match is not None:
             raise Problem(HTTPStatus.PRECONDITION_FAILED, "there is no such file, so If-Match isn't met")
-        return 0 if conditions.unmodified_since is not None or conditions.none_match == ANY else None
+        must_stay_missing = conditions.unmodified_since is not None or conditions.none_match == ANY
+        return 0 if must_stay_missing else None
     check_unchanged(conditions, file)
     if conditions.none_match is not None and (header := conditions.known(file, str(file.version))):
         raise _failed(file, header)
     if conditions.match == ANY:
         return ANY_VERSION
-    return file.version if conditions.match is not None or conditions.unmodified_since is not None else None
+    must_stay_unchanged = conditions.match is not None or conditions.unmodified_since is not None
+    return file.version if must_stay_unchanged else None
 
 
 def check_unchanged(conditions: Conditions, file: File) -> None:

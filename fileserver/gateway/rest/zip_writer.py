@@ -27,6 +27,8 @@ _ZIP64_VERSION: Final = 45
 _MADE_ON_UNIX: Final = 3 << 8 | _ZIP64_VERSION
 _HAS_DESCRIPTOR: Final = 1 << 3
 _IS_UTF8: Final = 1 << 11
+_STORED: Final = 0
+"""The compression method that leaves content as it is."""
 _DOS_FOLDER: Final = 0x10
 _DOS_SECONDS: Final = range(315_532_800, 4_354_819_200)
 """The years 1980 to 2107."""
@@ -92,7 +94,9 @@ class ZipWriter:
         if is_zip64:
             extra += pack("<HHQQQ", 1, 24, size, stored_bytes, offset)
             size = stored_bytes = offset = _MAX_32
-        mode = entry.mode << 16 | _DOS_FOLDER * stat.S_ISDIR(entry.mode)
+        mode = entry.mode << 16
+        if stat.S_ISDIR(entry.mode):
+            mode |= _DOS_FOLDER
         self._directory.write(
             pack("<4sH", b"PK\1\2", _MADE_ON_UNIX)
             + _description(entry, is_zip64=is_zip64, is_streamed=is_streamed)
@@ -135,14 +139,18 @@ def _local_header(entry: ZipMember, crc: int, *, is_streamed: bool) -> bytes:
 
 def _description(entry: ZipMember, *, is_zip64: bool, is_streamed: bool) -> bytes:
     """Return the fields that both headers begin with. The date has no time zone there, and is given in UTC."""
-    year, month, day, hour, minute, second, *_ = time.gmtime(
-        min(max(entry.modified, _DOS_SECONDS[0]), _DOS_SECONDS[-1])
-    )
+    seconds = min(max(entry.modified, _DOS_SECONDS[0]), _DOS_SECONDS[-1])
+    year, month, day, hour, minute, second, *_ = time.gmtime(seconds)
+    flags = _IS_UTF8
+    method = _STORED
+    if is_streamed:
+        flags |= _HAS_DESCRIPTOR
+        method = zlib.DEFLATED
     return pack(
         "<5H",
         _ZIP64_VERSION if is_zip64 else _PLAIN_VERSION,
-        _IS_UTF8 | _HAS_DESCRIPTOR * is_streamed,
-        zlib.DEFLATED * is_streamed,
+        flags,
+        method,
         hour << 11 | minute << 5 | second // 2,
         (year - 1980) << 9 | month << 5 | day,
     )

@@ -93,7 +93,10 @@ def _entry(path: bytes, file: File) -> ZipMember:
     """Describe a file. Whatever its attributes say, it is never a link and never set-user-ID."""
     attributes = dict(file.attributes)
     mtime_ns = parse_mtime(attributes.get(MTIME_ATTRIBUTE, ""))
-    modified = (file.modified_us // MICROSECONDS or int(time.time())) if mtime_ns is None else mtime_ns // 10**9
+    if mtime_ns is None:
+        modified = file.modified_us // MICROSECONDS or int(time.time())
+    else:
+        modified = mtime_ns // 10**9
     mode = mode_in(attributes, is_folder=path.endswith(b"/"))
     if path.endswith(b"/") and not file.size:
         return ZipMember(_safe_path(path[:-1]) + b"/", 0, modified, mode or stat.S_IFDIR | 0o755)

@@ -145,7 +145,11 @@ async def look(
 ) -> tuple[File, int | None]:
     """Return a file that is to be changed, and its `required_version`. Raises Problem if a condition isn't met."""
     conditions = conditions_in(request.headers)
-    if (details := await (upstream.lookup(name) if may_create else upstream.ask(Info(name), Details))) is None:
+    if may_create:
+        details = await upstream.lookup(name)
+    else:
+        details = await upstream.ask(Info(name), Details)  # This raises if the file is missing.
+    if details is None:
         return _MISSING, required_version(conditions, None)
     if conditions.has_dates:
         conditions = attrs.evolve(conditions, renamed_us=details.file.renamed_us)

@@ -46,9 +46,10 @@ async def delete(request: Request, upstream: Upstream) -> Response:
     prefix = Prefix.parse(given)
     refuse_conditions(request.headers)
     upstream.author = author(request)
-    count = await (
-        upstream.ask(Proposal((DeleteAll(name),)), int) if prefix.is_exact else _delete_listed(upstream, prefix)
-    )
+    if prefix.is_exact:
+        count = await upstream.ask(Proposal((DeleteAll(name),)), int)
+    else:
+        count = await _delete_listed(upstream, prefix)
     return Response(HTTPStatus.NO_CONTENT, {"File-Count": str(count)})
 
 

@@ -94,7 +94,8 @@ async def _events(
             else:
                 changes = [*_changes(received), *await _collect(watch)]
                 awaits_progress = False
-                if latest and (skipped := len(changes) - latest) > 0:
+                skipped = len(changes) - latest
+                if latest and skipped > 0:
                     yield _skipped(changes[skipped - 1]["version"], skipped)
                     del changes[:skipped]
                 yield _selected(merged(changes), prefix)
@@ -105,9 +106,11 @@ async def _events(
                     yield b": paused\n"
                 await asyncio.sleep(left_seconds)
                 after = changes[-1]["version"]
-                if latest and (skipped := await _newest_version(upstream) - latest - after) > 0:
-                    after += skipped
-                    yield _skipped(after, skipped)
+                if latest:
+                    skipped = await _newest_version(upstream) - latest - after
+                    if skipped > 0:
+                        after += skipped
+                        yield _skipped(after, skipped)
                 watch = await upstream.download(Watch(after, prefix.stem, with_content=False))
 
 
@@ -125,7 +128,10 @@ async def _unwatch(watch: Download) -> list[Item]:
     """End a watch, and return the changes that were still on their way."""
     changes = []
     await watch.send(Unwatch())
-    while not isinstance(received := await watch.receive(), Done):
+    while True:
+        received = await watch.receive()
+        if isinstance(received, Done):
+            break
         changes += _changes(received)
     watch.close()
     return changes

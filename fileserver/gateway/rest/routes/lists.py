@@ -48,10 +48,14 @@ class _Page:
     def query(self) -> ListFiles:
         """Return the query for the entries. Lists are in order of path, so those with the prefix come first."""
         start = name_of(max(self.prefix.path, self.after))
-        version = None if self.instant is None else self.instant.version
-        at = version if version is None or self.unknown is None else Partly(version)
+        at: int | Partly | None = None
+        if self.instant is not None:
+            version = self.instant.version
+            at = version if self.unknown is None else Partly(version)
         # `after` itself may be in the list, and one more entry tells whether there is a next page.
-        return ListFiles(self.prefix.stem, start, self.limit + 2, True, with_folders=self.folders is not None, at=at)
+        return ListFiles(
+            self.prefix.stem, start, self.limit + 2, with_details=True, with_folders=self.folders is not None, at=at
+        )
 
     def take(self, page: FilePage) -> list[Item]:
         """Return those of the next files that belong to the response, and keep the folders for the `end`."""
@@ -68,13 +72,14 @@ class _Page:
             if self.folders is not None and file == FOLDER:
                 self.folders.append(path.decode())
                 continue
+            expires_in = file.exptime(page.clock_us) if self.instant is None else 0
             files.append(
                 {
                     "name": self.last_name,
                     "path": path.decode(),
                     "version": file.version,
                     "size": file.size,
-                    "expires_in": (self.instant is None and file.exptime(page.clock_us)) or None,
+                    "expires_in": expires_in or None,
                     "modified": format_date(file.modified_us),
                 }
             )
@@ -82,14 +87,15 @@ class _Page:
 
     def end(self) -> Item:
         """Return what follows the files."""
-        folders = {} if self.folders is None else {"folders": self.folders}
-        at = {} if self.instant is None else {"at": describe(self.instant)}
-        return {
-            **folders,
-            **at,
-            **describe_unknown(self.unknown or Unknown()),
-            "next": self.last_name if self.has_more else None,
-        }
+        fields: Item = {}
+        if self.folders is not None:
+            fields["folders"] = self.folders
+        if self.instant is not None:
+            fields["at"] = describe(self.instant)
+        if self.unknown is not None:
+            fields |= describe_unknown(self.unknown)
+        fields["next"] = self.last_name if self.has_more else None
+        return fields
 
 
 async def list_files(request: Request, upstream: Upstream) -> Response:
@@ -111,7 +117,8 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
         past = Past(upstream, page.prefix.stem)
         found = await past.find(given, partly=partly)
         page.instant = found.instant
-        page.unknown = (found.unknown or Unknown()) if partly else None
+        if partly:
+            page.unknown = found.unknown or Unknown()
         async with past.explaining():
             download = await upstream.download(page.query())
     else:

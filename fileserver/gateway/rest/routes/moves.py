@@ -40,7 +40,9 @@ def _names(request: Request) -> tuple[Name, Name]:
     """Return the source and the target. A folder's target is a folder too. Raises Problem."""
     name, _ = file_and_parameters(request)
     path = destination(request)
-    target = checked_name(path.removesuffix(b"/") + b"/" if path and name.endswith(b"/") else path)
+    if path and name.endswith(b"/"):
+        path = path.removesuffix(b"/") + b"/"
+    target = checked_name(path)
     if target == name:
         raise Problem(HTTPStatus.FORBIDDEN, "Destination is the same as the source; choose another path")
     return name, target
@@ -63,5 +65,7 @@ async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy
         except (VersionError, NoSuchFileError):
             continue  # Another client was faster. Looking again tells which condition fails, if any.
         # The result is the transaction's last version, and renaming ends by deleting the source.
-        headers = {"ETag": f'"{version - isinstance(command, Rename)}"'}
+        if isinstance(command, Rename):
+            version -= 1
+        headers = {"ETag": f'"{version}"'}
         return Response(HTTPStatus.NO_CONTENT if existed else HTTPStatus.CREATED, headers)

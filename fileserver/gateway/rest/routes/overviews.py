@@ -41,7 +41,8 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
     sizes: dict[str, int] = {}
     files = 0
     folder = None
-    async for page in (await upstream.download(queries.ListFiles(prefix.stem, limit=SIZED_FILES_MAX))).pages(FilePage):
+    listing = await upstream.download(queries.ListFiles(prefix.stem, limit=SIZED_FILES_MAX))
+    async for page in listing.pages(FilePage):
         files += len(page.files)
         for name, file in page.files:
             path = path_of(name)

@@ -66,7 +66,8 @@ async def set_rule(request: Request, upstream: Upstream) -> Response:
     """Add or replace a rule. A limit that is left out doesn't apply."""
     given = parameters(request, "prefix", "days", "versions")
     refuse_body(request, "a rule takes no content; put prefix, days and versions into the URL")
-    if (versions := number(given, "versions") or 0) > VERSIONS_MAX:
+    versions = number(given, "versions") or 0
+    if versions > VERSIONS_MAX:
         raise Problem(HTTPStatus.BAD_REQUEST, f"versions is more than {VERSIONS_MAX}; leave it out for no limit")
     return await _change(request, upstream, SetRule(_prefix(given), RuleState.KEEPING, _age_us(given), versions))
 
@@ -89,7 +90,9 @@ async def _change(request: Request, upstream: Upstream, command: SetRule) -> Res
 def _prefix(given: Mapping[str, bytes]) -> Name:
     if "prefix" not in given:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter prefix is missing; an empty one stands for all files")
-    return given["prefix"] and checked_name(given["prefix"])
+    if not given["prefix"]:
+        return b""
+    return checked_name(given["prefix"])
 
 
 def _age_us(given: Mapping[str, bytes]) -> int:

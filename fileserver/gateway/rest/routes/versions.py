@@ -94,7 +94,9 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
     refuse_body(request, "a revert takes no content; use PUT /files/<path> to write a file")
     upstream.author = author(request)
-    _, required = await look(request, upstream, name) if has_conditions(request.headers) else (None, None)
+    required = None
+    if has_conditions(request.headers):
+        _, required = await look(request, upstream, name)
     try:
         reverted = await revert_version(upstream, name, version, required)
     except (NoSuchFileError, GoneError):
@@ -120,7 +122,10 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     revert = partial(revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips)
     async with past.explaining():
         try:
-            count, unknown = await (in_thread(revert, upstream) if exclude else revert(upstream))
+            if exclude:  # Matching patterns would block the event loop.
+                count, unknown = await in_thread(revert, upstream)
+            else:
+                count, unknown = await revert(upstream)
         except ClientError:
             raise
         except ValueError as error:
@@ -164,7 +169,8 @@ async def _purge(request: Request, upstream: Upstream, command: Purge) -> Respon
 
 def _folder(given: Mapping[str, bytes]) -> Name:
     """Return the parameter ``prefix``. Without its slash, ``shop`` would include ``shopping/``. Raises Problem."""
-    if not (path := given.get("prefix", b"")).endswith(b"/"):
+    path = given.get("prefix", b"")
+    if not path.endswith(b"/"):
         why = f"prefix must be a folder with its final slash, such as shop/; it is {path.decode('utf-8', 'replace')!r}"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
     return checked_name(path)
