@@ -72,9 +72,12 @@ def is_hole(piece: Piece) -> bool:
 def partial_extents(pieces: Iterable[Piece]) -> list[Extent]:
     """Return the extents that have only a part of their blob, except for holes and parts of medium blobs."""
     return [
-        it
-        for it in pieces
-        if type(it) is Extent and it.end - it.start < it.blob.id.size and it.blob is not ZEROS and not it.blob.digest
+        piece
+        for piece in pieces
+        if type(piece) is Extent
+        and piece.end - piece.start < piece.blob.id.size
+        and piece.blob is not ZEROS
+        and not piece.blob.digest
     ]
 
 
@@ -149,7 +152,9 @@ def slice_from_end(content: Content, size: int, start: int, end: int) -> Content
         place -= 1
         size -= len(pieces[place])
     rest = slice_of(pieces[place:], start - size, end - size)
-    return rest if start or not place else join_contents(pieces[:place], rest)
+    if start or not place:
+        return rest
+    return join_contents(pieces[:place], rest)
 
 
 def add_piece(pieces: list[Piece], piece: Piece) -> None:
@@ -166,7 +171,10 @@ def join_all(contents: Iterable[Content]) -> Content:
     joined: list[Piece] = []
     for kind, group in groupby([piece for content in contents for piece in pieces_of(content) if piece], type):
         run = tuple(group)
-        joined += run if kind is Extent else map(b"".join, group_up_to(PIECE_BYTES, loaded_pieces(run)))
+        if kind is Extent:
+            joined += run
+        else:
+            joined += map(b"".join, group_up_to(PIECE_BYTES, loaded_pieces(run)))
     return content_of(joined)
 
 

@@ -85,8 +85,10 @@ def encode_spans(spans: Iterable[Span]) -> bytes:
 
 def parse_spans(encoded: bytes) -> tuple[Span, ...]:
     """Return what `encode_spans` was given. Raises ValueError, also for an empty span or too many."""
+    if not encoded:
+        return ()
     spans = []
-    for word in encoded.split(b",", SPANS_MAX - 1) if encoded else ():
+    for word in encoded.split(b",", SPANS_MAX - 1):
         match = _match_span(word)
         if match is None or not int(match[2]) < int(match[3]) <= END_MAX:
             raise ValueError(f"not a span: {word!r:.50}")
@@ -124,8 +126,10 @@ class Coverage:
 
     def conflicts_with(self, span: Span) -> bool:
         """Return whether a span has a `conflict` with any of the others."""
-        return (self._exclusive if span.mode is Mode.SHARED else self._all).overlap(span)
+        conflicting = self._exclusive if span.mode is Mode.SHARED else self._all
+        return conflicting.overlap(span)
 
     def includes(self, span: Span) -> bool:
         """Return whether the others lock all bytes of a span, and at least as strongly."""
-        return (self._all if span.mode is Mode.SHARED else self._exclusive).contain(span)
+        strong_enough = self._all if span.mode is Mode.SHARED else self._exclusive
+        return strong_enough.contain(span)

@@ -70,7 +70,10 @@ class Origin(NamedTuple):
     @property
     def packed(self) -> PackedOrigin:
         """Nothing for a plain file. Otherwise the two fields that release 0.4.0 reads, and any later ones if set."""
-        return (*self,) if any(self[2:]) else self[:2] if any(self) else ()
+        if not any(self):
+            return ()
+        has_later_fields = any(self[2:])
+        return (*self,) if has_later_fields else self[:2]
 
 
 class File(NamedTuple):
@@ -90,7 +93,9 @@ class File(NamedTuple):
     @property
     def identity(self) -> int:
         """The version that made the file. Renames and edits keep this number, and no other file ever has it."""
-        return (self.origin and self.origin[0]) or self.version
+        if not self.origin:
+            return self.version
+        return self.origin[0] or self.version
 
     @property
     def renamed_us(self) -> int:
@@ -158,8 +163,10 @@ def flags_of(attributes: Attributes) -> int:
 
 def with_flags(flags: int, attributes: Attributes = ()) -> Attributes:
     """Return the attributes with memcached's flags replaced."""
-    others = [pair for pair in attributes if pair[0] != FLAGS_ATTRIBUTE]
-    return tuple(sorted([*others, (FLAGS_ATTRIBUTE, str(flags))]) if flags else others)
+    pairs = [pair for pair in attributes if pair[0] != FLAGS_ATTRIBUTE]
+    if flags:
+        pairs = sorted([*pairs, (FLAGS_ATTRIBUTE, str(flags))])
+    return tuple(pairs)
 
 
 def with_tags(tags: str, attributes: Attributes) -> Attributes:
@@ -203,4 +210,6 @@ def attributes_bytes(attributes: Attributes) -> int:
     """Return how much attributes count against `ATTRIBUTES_BYTES_MAX`. Raises UnicodeError for a lone surrogate."""
     flags = dict(attributes).get(FLAGS_ATTRIBUTE)
     size_bytes = len("".join(chain(*attributes)).encode())
-    return size_bytes - (0 if flags is None else len(FLAGS_ATTRIBUTE + flags))
+    if flags is not None:
+        size_bytes -= len(FLAGS_ATTRIBUTE + flags)
+    return size_bytes

@@ -112,7 +112,8 @@ def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | 
     ``put`` and rclone write octal numbers, and s3fs decimal ones. Only one reading has a type that fits the path. The
     result is a directory, a link or a regular file. It has no special bits, except for a directory's sticky bit.
     """
-    if not _is_number(text := attributes.get(MODE_ATTRIBUTE, "")):
+    text = attributes.get(MODE_ATTRIBUTE, "")
+    if not _is_number(text):
         return None
     octal = int(text, 8) if max(text) < "8" else None
     decimal = int(text)
@@ -127,8 +128,9 @@ def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | 
         return kinds[0] | decimal if stat.S_IRUSR <= decimal <= PERMISSIONS else None
     if octal > 0o7777:  # A device, or a folder without its slash: the base is unknown, so both readings must agree.
         return kinds[0] | octal & decimal & kept
-    if text[0] != "0" and decimal <= PERMISSIONS and (octal | octal >> 3) & ~(octal >> 6) & 0o7:
-        octal &= decimal  # Others would have rights that the owner lacks, as in 420, which is 644 in decimal.
+    others_exceed_owner = (octal | octal >> 3) & ~(octal >> 6) & 0o7
+    if text[0] != "0" and decimal <= PERMISSIONS and others_exceed_owner:
+        octal &= decimal  # The text is probably decimal, such as 420 for the mode 644.
     return kinds[0] | octal & kept
 
 

@@ -64,8 +64,8 @@ class MultipartUpload(NamedTuple):
         size = self.size + part.size
         pieces = self.pieces + len(pieces_of(part.content))
         if (old := self.parts.get(number)) is not None:
-            size = size - old.size
-            pieces = pieces - len(pieces_of(old.content))
+            size -= old.size
+            pieces -= len(pieces_of(old.content))
         return self._replace(revision=part.revision, size=size, parts={**self.parts, number: part}, pieces=pieces)
 
 

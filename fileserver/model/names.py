@@ -74,9 +74,9 @@ def path_ranges(prefix: Name) -> list[tuple[bytes, bytes]]:
     """Return ascending half-open ranges that include the paths of all names with a prefix, and few others."""
     stem = stem_of(prefix)
     path = path_of(stem)
-    return [
-        (path + start, path + end) for start, end in (((b"", AFTER_ALL_PATHS),) if stem == prefix else _ESCAPED_RANGES)
-    ]
+    if stem == prefix:
+        return [(path, path + AFTER_ALL_PATHS)]
+    return [(path + start, path + end) for start, end in _ESCAPED_RANGES]
 
 
 def stored_name(name: bytes) -> Name:

@@ -97,14 +97,17 @@ def awaiting_upgrade(replies: Mapping[int, Mapping[str, Any]]) -> list[int]:
 def named(server_ids: Iterable[int]) -> str:
     """Return "server 1" or "servers 1, 4"."""
     ids = sorted(server_ids)
-    return f"server{'s' if len(ids) != 1 else ''} {', '.join(map(str, ids))}"
+    noun = "server" if len(ids) == 1 else "servers"
+    return f"{noun} {', '.join(map(str, ids))}"
 
 
 def roughly(seconds: float) -> str:
-    """Return a duration in the largest unit that it has two of."""
-    size, unit = next((each for each in _UNITS if seconds >= 2 * each[0]), (1, "second"))
-    count = max(int(seconds // size), 0)
-    return f"{count} {unit}{'s' * (count != 1)}"
+    """Format a duration in the largest unit that fits into it at least twice."""
+    for unit_seconds, unit in _UNITS:
+        if seconds >= 2 * unit_seconds:
+            return f"{int(seconds // unit_seconds)} {unit}s"
+    count = max(int(seconds), 0)
+    return "1 second" if count == 1 else f"{count} seconds"
 
 
 def _find(status: ServerStatus) -> list[ServerProblem]:
@@ -133,8 +136,8 @@ def _serving(status: ServerStatus, server: str) -> _Found:
         yield "behind", f"{server} is catching up: it has {left}", _CATCH_UP
     elif failure:
         yield "behind", f"{server} can't serve: {failure}", _MAKE_ROOM if status.disk_full else _CATCH_UP
-    elif (entries := status.behind_entries) > BEHIND_ENTRIES_MAX:
-        yield "behind", f"{server} is {entries:,} log entries behind", _CATCH_UP
+    elif status.behind_entries > BEHIND_ENTRIES_MAX:
+        yield "behind", f"{server} is {status.behind_entries:,} log entries behind", _CATCH_UP
     elif status.awaits_vote:
         yield "behind", f"{server} has joined, but has no vote yet", "Wait. If that lasts, see the leader's server.log."
     elif status.may_have_forgotten:
@@ -149,9 +152,10 @@ def _room(status: ServerStatus, server: str) -> _Found:
         yield "read_only", "the cluster refuses changes, because disks are full", advice
     if status.disk_full:
         kept_bytes = status.space.kept_bytes
-        cause = f", and kept versions take more than the files ({math.ceil(kept_bytes / _MIB):,} MiB)"
-        is_cause = kept_bytes > max(status.bytes, _MIB)
-        yield "disk_full", f"the disk of {server} is full{cause if is_cause else ''}", _MAKE_ROOM
+        message = f"the disk of {server} is full"
+        if kept_bytes > max(status.bytes, _MIB):
+            message += f", and kept versions take more than the files ({math.ceil(kept_bytes / _MIB):,} MiB)"
+        yield "disk_full", message, _MAKE_ROOM
     elif size_bytes and free_bytes < min(_LITTLE_ROOM_BYTES, _LITTLE_ROOM_SHARE * size_bytes):
         left = f"{free_bytes // _MIB:,} of {size_bytes // _MIB:,} MiB are free"
         yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _MAKE_ROOM
@@ -219,7 +223,9 @@ def _upgrade(status: ServerStatus, _server: str) -> _Found:
     newest = max(filter(None, supported.values()), default=0)
     if newest <= status.cluster_version:
         return
-    if old := [server_id for server_id, version in supported.items() if version and version < newest]:
+    old = [server_id for server_id, version in supported.items() if version and version < newest]
+    silent = [server_id for server_id, version in supported.items() if not version]
+    if old:
         message = f"the upgrade is unfinished: an older release runs on {named(old)}"
         advice = "Install the new release there, and restart one server at a time."
         oldest = min(filter(None, supported.values()))
@@ -232,14 +238,15 @@ def _upgrade(status: ServerStatus, _server: str) -> _Found:
             )
         yield "upgrade_unfinished", message, advice
     # A restarted server has the cluster version of its snapshot until a leader tells it what is committed.
-    elif status.leader is not None and (silent := [number for number, version in supported.items() if not version]):
+    elif silent and status.leader is not None:
         message = f"the upgrade is unfinished: it waits for {named(silent)}"
         yield "upgrade_unfinished", message, "Start every member with the new release, or remove those that are gone."
 
 
 def _backup(status: ServerStatus, _server: str) -> _Found:
     """Stay silent about a cluster that has never been backed up, which may be meant to have no backups."""
-    if status.last_backup and status.date and (age_max := status.backup_age_max_seconds):
+    age_max = status.backup_age_max_seconds
+    if status.last_backup and status.date and age_max:
         made = datetime.fromisoformat(status.last_backup)
         if (datetime.fromisoformat(status.date) - made).total_seconds() > age_max:
             message = f"the last backup, of {made:%Y-%m-%d %H:%M} UTC, is more than {roughly(age_max)} old"

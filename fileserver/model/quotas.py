@@ -35,6 +35,6 @@ class Quota:
 
     def is_exceeded_by(self, added_bytes: int, added_files: int) -> bool:
         """Return whether a change that adds this much has to be refused."""
-        return (added_bytes > 0 and 0 < self.bytes_max < self.used_bytes + self.unused_bytes + added_bytes) or (
-            added_files > 0 and 0 < self.files_max < self.used_files + added_files
-        )
+        too_many_bytes = added_bytes > 0 and 0 < self.bytes_max < self.used_bytes + self.unused_bytes + added_bytes
+        too_many_files = added_files > 0 and 0 < self.files_max < self.used_files + added_files
+        return too_many_bytes or too_many_files

@@ -81,7 +81,8 @@ class RuleSet:
                 rules.append(KeepRule(prefix, RuleState(state), age_us, versions, Instant(version, date_us), *others))
             elif word == b"lifecycle":
                 bucket, rule = rest.split(b" ", 1)
-                lifecycles.setdefault(_fields(bucket, 0)[1], []).extend(parse_lifecycle(rule))
+                _, bucket = _fields(bucket, 0)  # Checks its length.
+                lifecycles.setdefault(bucket, []).extend(parse_lifecycle(rule))
             elif word == b"restored":
                 (date_us,), bucket = _fields(rest, 1)
                 restored_us[bucket] = date_us

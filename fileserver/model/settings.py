@@ -67,7 +67,7 @@ class ClusterSettings:
     def of(
         cls, users: Mapping[Name, User], quotas: Collection[Quota], clock_us: int = 0, *, with_keys: bool = False
     ) -> ClusterSettings:
-        """Return the present ones."""
+        """Return the settings of these users and quotas, as a backup at ``clock_us`` saves them."""
         in_order = sorted(users.items())
         keys = {name: user.key for name, user in in_order if with_keys and user.key}
         old_secrets: dict[Name, list[OldSecret]] = {}
@@ -79,7 +79,8 @@ class ClusterSettings:
                     saved = attrs.evolve(each, credential=0, deadline_us=each.deadline_us - clock_us)
                     old_secrets.setdefault(name, []).append(saved)
                     credentials.append(each.credential)
-            if any(own := [user.dates.get(each, 0) for each in credentials]):
+            own = [user.dates.get(each, 0) for each in credentials]
+            if any(own):
                 dates[name] = own
         settings = {name: user.settings for name, user in in_order}
         return cls(settings, quotas, keys=keys, old_secrets=old_secrets, dates=dates)
@@ -134,7 +135,7 @@ class ClusterSettings:
         ]
         lines += [b"key %b %b\n" % each for each in self.keys.items()]
         lines += [
-            b"%b %b %d %b\n" % (_OLD_WORDS[each.is_key], name, each.deadline_us, each.secret)
+            b"%b %b %d %b\n" % (b"old-key" if each.is_key else b"old-token", name, each.deadline_us, each.secret)
             for name, own in self.old_secrets.items()
             for each in own
         ]

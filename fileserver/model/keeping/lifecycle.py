@@ -55,6 +55,13 @@ class LifecycleRule(NamedTuple):
         return midnight_after(created_us, self.days) if self.days else self.date_us
 
 
+class DueDate(NamedTuple):
+    """When a lifecycle rule removes an object or an upload."""
+
+    date_us: int
+    rule_id: str
+
+
 class LifecycleIndex:
     """The rules of one bucket by prefix."""
 
@@ -77,19 +84,20 @@ def key_of(name: Name) -> bytes:
 
 def midnight_after(date_us: int, days: int) -> int:
     """Add days to a date, and round up to midnight in UTC, as Amazon does."""
-    return (days - date_us // -DAY_US) * DAY_US
+    whole_days = (date_us + DAY_US - 1) // DAY_US
+    return (whole_days + days) * DAY_US
 
 
-def first_expiry(rules: Iterable[LifecycleRule], key: bytes, size: int, created_us: int) -> tuple[int, str] | None:
+def first_expiry(rules: Iterable[LifecycleRule], key: bytes, size: int, created_us: int) -> DueDate | None:
     """Return the date at which an object expires, and the id of that rule; None if it never does."""
-    expiries = ((rule.expiry_us(created_us), rule.id) for rule in rules if rule.covers(key, size))
-    return min((each for each in expiries if each[0]), default=None)
+    expiries = [DueDate(rule.expiry_us(created_us), rule.id) for rule in rules if rule.covers(key, size)]
+    return min([each for each in expiries if each.date_us], default=None)
 
 
-def first_abort(rules: Iterable[LifecycleRule], key: bytes, began_us: int) -> tuple[int, str] | None:
+def first_abort(rules: Iterable[LifecycleRule], key: bytes, began_us: int) -> DueDate | None:
     """Return the date at which a multipart upload is aborted, and the id of that rule; None if no rule applies."""
     aborting = (rule for rule in rules if rule.abort_days and rule.covers(key))
-    return min(((midnight_after(began_us, rule.abort_days), rule.id) for rule in aborting), default=None)
+    return min([DueDate(midnight_after(began_us, rule.abort_days), rule.id) for rule in aborting], default=None)
 
 
 def encode_lifecycle(rules: Iterable[LifecycleRule]) -> bytes:

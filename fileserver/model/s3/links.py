@@ -35,7 +35,8 @@ class Endpoint(NamedTuple):
         if (match := _match_endpoint(url.lower())) is None:
             raise ValueError(f"{url!r} isn't a URL without a path")
         scheme, host, port = match.groups()
-        host = host if host.isascii() else host.encode("idna").decode()  # IDNA may turn a name into a number.
+        if not host.isascii():
+            host = host.encode("idna").decode()  # IDNA may turn a name into a number.
         return cls(scheme, Address.parse(f"{host}:{port or _DEFAULT_PORTS[scheme]}"))
 
     def __str__(self) -> str:
@@ -83,7 +84,8 @@ def location_of(name: Name, attributes: Attributes) -> tuple[str, dict[str, str]
     parts = path.split(b"/")
     parameters = {}
     guessed_type, encoding = guess_type("/" + quote(parts[-1]))
-    media_type = with_charset(stored.get("content-type", guessed_type if guessed_type and not encoding else ""))
+    default_type = guessed_type if guessed_type and not encoding else ""
+    media_type = with_charset(stored.get("content-type", default_type))
     if media_type != stored.get("content-type", "") and media_type.isascii():
         parameters["response-content-type"] = media_type
     if len(parts) > 1 and parts[0] != b"minio" and {b"", b".", b".."}.isdisjoint(parts):  # /minio/ has the probes.

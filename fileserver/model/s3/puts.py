@@ -13,7 +13,9 @@ from fileserver.model.s3.buckets import bucket_of
 
 def put_of(write: Write, once: RequestId | None) -> Proposal:
     """Return the put of a file whose name has a slash."""
-    return Proposal((CheckPrefix(bucket_of(write.name), True), write), once, True)
+    has_files = is_transaction = True  # Keyword arguments would allocate dictionaries for each put.
+    bucket_exists = CheckPrefix(bucket_of(write.name), has_files)
+    return Proposal((bucket_exists, write), once, is_transaction)
 
 
 def small_put_in(proposal: Proposal) -> Write | None:
