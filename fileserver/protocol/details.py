@@ -164,11 +164,10 @@ def encode_version(version: Version, clock_us: int) -> bytes:
         "since": format_date(version.since_us),
         "replaced": format_date(version.replaced_us),
         "null": version.is_null,
-        "id": version.id != version.file.version and version.id,
+        "id": version.id if version.id != version.file.version else None,
     }
-    more = {"client": version.client.decode("utf-8", "replace") or None} | {
-        key: it for key, it in optional.items() if it
-    }
+    more: dict[str, object] = {"client": version.client.decode("utf-8", "replace") or None}
+    more |= {key: value for key, value in optional.items() if value}
     if version.clock_us:
         more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
     return b"%b, %b" % (entry[:-1], _in_one_line(_encode_json(more)).encode()[1:])
@@ -183,18 +182,22 @@ def parse_version(line: bytes) -> Version:
             return Version(name, VersionKind.FOLDER, file, 0)
         is_latest = bool(values.get("latest"))
         kind = _KINDS[bool(values.get("kept")), bool(values.get("deleted"))]
-        replaced_us, since_us = (_microseconds(values[key]) if key in values else 0 for key in ("replaced", "since"))
+        if is_latest and kind is VersionKind.RECENT:
+            kind = VersionKind.CURRENT
+        clock_us = 0
+        if "age" in values:
+            clock_us = -int(values["age"]) * MICROSECONDS - 1  # Never 0, which means unknown.
         return Version(
             name,
-            VersionKind.CURRENT if is_latest and kind is VersionKind.RECENT else kind,
+            kind,
             file,
-            int(values.get("id", file.version)),
-            (values["client"] or "").encode(),
-            bool(values.get("null")),
-            is_latest,
-            replaced_us,
-            -int(values["age"]) * MICROSECONDS - 1 if "age" in values else 0,
-            since_us,
+            id=int(values.get("id", file.version)),
+            client=(values["client"] or "").encode(),
+            is_null=bool(values.get("null")),
+            is_latest=is_latest,
+            replaced_us=_microseconds(values["replaced"]) if "replaced" in values else 0,
+            clock_us=clock_us,
+            since_us=_microseconds(values["since"]) if "since" in values else 0,
         )
     except _MALFORMED as error:
         raise ValueError(f"not the description of a version: {error}") from error

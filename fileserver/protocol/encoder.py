@@ -39,7 +39,12 @@ def encode_request(request: Request) -> list[bytes]:
     if type(request) is Read and request.version is None and _is_plain(request.name):
         return [b"read %b\r\n" % request.name]
     if type(request) is ReadRange and request.version is None and _is_plain(request.name):  # Each get of S3.
-        word = (b"excerpt" if request.with_identity else b"fetch") if request.with_details else b"range"
+        if not request.with_details:
+            word = b"range"
+        elif request.with_identity:
+            word = b"excerpt"
+        else:
+            word = b"fetch"
         return [b"%b %b %d %d\r\n" % (word, request.name, request.start, request.length)]
     if type(request) is not Proposal:
         return _encode(request, request.once if type(request) is Commit else None)
@@ -113,7 +118,8 @@ def _encode(request: Any, once: RequestId | None) -> list[bytes]:
     elif type(request) is ListVersions and request.limit is None and request.before != VERSION_MAX:
         request = replace(request, limit=VERSION_MAX)
     syntax = _syntax_for(request)
-    if not syntax.content_attribute or (content := getattr(request, syntax.content_attribute)) is None:
+    content = getattr(request, syntax.content_attribute) if syntax.content_attribute else None
+    if content is None:
         return [_line(syntax, request, once, None)]
     pieces = loaded_pieces(content)
     size_bytes = sum(map(len, pieces))
@@ -153,10 +159,14 @@ def _line(syntax: Syntax, request: Any, once: RequestId | None, content_bytes: i
     if line.split() != words or ESCAPE[0] in line:
         raise ValueError(f"a field of {syntax.word.decode()} is empty, or contains white space or the byte FF")
     modified_us = getattr(request, "modified_us", 0)
-    if len(attributes) > bool(flags) or modified_us or not getattr(request, "keeps_attributes", True):
+    attributes_in_line = 1 if flags else 0
+    replaces_attributes = not getattr(request, "keeps_attributes", True)
+    if len(attributes) > attributes_in_line or modified_us or replaces_attributes:
         encoded = encode_attributes(attributes, is_request=True)
         date = b" %d" % modified_us if modified_us else b""
-        if type(request) in (ImportFile, ImportVersion) and (origin := unfold_origin(attributes)[1]):
-            date = b" %d %b" % (modified_us, ORIGIN.encode(origin))
+        if type(request) in (ImportFile, ImportVersion):
+            _, origin = unfold_origin(attributes)
+            if origin:
+                date = b" %d %b" % (modified_us, ORIGIN.encode(origin))
         return b"attributes %d%b\r\n%b\r\n%b\r\n" % (len(encoded), date, encoded, line)
     return line + b"\r\n"

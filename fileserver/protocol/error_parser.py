@@ -89,7 +89,8 @@ def _split_name(text: str) -> tuple[str, Name]:
 
 
 def _is_known(text: str) -> bool:
-    return _explanation(text)[0] is not Reason.OTHER
+    reason, _ = _explanation(text)
+    return reason is not Reason.OTHER
 
 
 def _explained(word: bytes, retry_seconds: bytes | None, text: str) -> Error:

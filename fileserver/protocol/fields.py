@@ -108,7 +108,9 @@ def _quota_limit(word: bytes) -> int:
 
 def whole_number(digits: bytes) -> int:
     """Return a decimal number, or something above `VERSION_MAX` if it is higher. Python refuses very long ones."""
-    return int(digits if len(digits) <= _DIGITS_MAX else digits.lstrip(b"0")[:_DIGITS_MAX] or b"0")
+    if len(digits) > _DIGITS_MAX:
+        digits = digits.lstrip(b"0")[:_DIGITS_MAX] or b"0"
+    return int(digits)
 
 
 def _number(subject: str) -> Field:
@@ -124,9 +126,11 @@ def _number(subject: str) -> Field:
 
 def _number_between(least: int, most: int, complaint: str) -> Field:
     def parse(word: bytes) -> int:
-        if not word.isdigit() or not least <= (number := whole_number(word)) <= most:
-            raise LineError(f"{complaint} from {least} to {most}")
-        return number
+        if word.isdigit():
+            number = whole_number(word)
+            if least <= number <= most:
+                return number
+        raise LineError(f"{complaint} from {least} to {most}")
 
     return Field(parse)
 

@@ -179,10 +179,15 @@ class Syntax:
             values[self.content_attribute] = bytes_of(content)
         if not self._is_command:
             return self.kind(**values)  # type: ignore[no-any-return]
-        if self.kind is commands.EndImport and (why := why_not_storable(bytes_of(content))):
-            return requests.BadRequest(f"these aren't the users and quotas of a backup: {why}", False)
+        if self.kind is commands.EndImport:
+            why = why_not_storable(bytes_of(content))
+            if why:
+                return requests.BadRequest(f"these aren't the users and quotas of a backup: {why}", close=False)
         once = values.pop("once", None)
-        return put_of(self.kind(**values), once) if self.is_put else Proposal((self.kind(**values),), once)
+        command = self.kind(**values)
+        if self.is_put:
+            return put_of(command, once)
+        return Proposal((command,), once)
 
     def _misuse(self, why: str, prefix: tuple[str, ...], *, is_end_unknown: bool = False) -> LineError:
         return LineError(f"{why}; usage: {' '.join((*prefix, self.usage))}", is_end_unknown=is_end_unknown)
@@ -422,8 +427,10 @@ def find_syntax(words: list[bytes]) -> tuple[tuple[str, ...], Syntax]:
     word = words[0].lower().removeprefix(_BYTE_ORDER_MARK)
     if word == b"once":
         return ONCE_PREFIX, _find_syntax_after_once(words)
-    if word == b"flags" and len(words) > 2 and (syntax := GRAMMAR.get(words[2])) and syntax.flags:
-        return FLAGS_PREFIX, syntax
+    if word == b"flags" and len(words) > 2:
+        syntax = GRAMMAR.get(words[2])
+        if syntax is not None and syntax.flags:
+            return FLAGS_PREFIX, syntax
     if len(words) == 3 and words[2].startswith(b"HTTP/"):
         why = "this port doesn't speak HTTP; the HTTP port is 100 higher, unless configured otherwise"
         raise LineError(why, is_end_unknown=True)
@@ -433,9 +440,8 @@ def find_syntax(words: list[bytes]) -> tuple[tuple[str, ...], Syntax]:
         raise LineError("this port doesn't speak TLS, nor https", is_end_unknown=True)
     typed = _without_a_letter(word[:16])  # Cheaper than difflib, since anybody can send a flood of these lines.
     meant = " or ".join([each for each, typos in _TYPOS.items() if not typos.isdisjoint(typed)][:2])
-    why = Reason.UNKNOWN_REQUEST.text(
-        f"did you mean {meant}?" if meant else "try read, write, cas, delete, help or quit"
-    )
+    hint = f"did you mean {meant}?" if meant else "try read, write, cas, delete, help or quit"
+    why = Reason.UNKNOWN_REQUEST.text(hint)
     if _has_control_character(words[0]):
         why = f"the line begins with a control character, such as Backspace and arrow keys send; {why}"
     raise LineError(why, is_end_unknown=_may_announce_content(words[-1]) is not None)

@@ -94,7 +94,9 @@ class RequestParser(InputBuffer):
             return None
         request = self._syntax.build({**self._values})
         assert not isinstance(request, SetDetails), "attributes aren't a file"
-        return request if self._details is None else _with_details(request, self._details), self._content_bytes
+        if self._details is not None:
+            request = _with_details(request, self._details)
+        return request, self._content_bytes
 
     def lone_request(self, data: bytes) -> Read | Proposal | None:
         """Return the request if nothing is unparsed, and new data is exactly one plain read, write or put.
@@ -103,18 +105,21 @@ class RequestParser(InputBuffer):
         """
         if self._data or self._syntax or self._line or self._details or self._stopped:
             return None
-        if not (match := _match_plain(data)):
+        match = _match_plain(data)
+        if match is None:
             found = self._plain_put(data, 0) if data.startswith(_ATTRIBUTES) else None
-            return found[0] if found and found[1] == len(data) else None
+            if found is None:
+                return None
+            put, end = found
+            return put if end == len(data) else None
         name, client, number, written, numbytes, exptime, _ = match.groups()
         start = match.end()
         if not written:
             return Read(name) if name and start == len(data) else None
         content = data[start:-2]
+        has_valid_size = len(content) == int(numbytes) <= self._plain_bytes_max
         # Without content, the line's own end must not pass for that of the content.
-        if not (
-            len(content) == int(numbytes) <= self._plain_bytes_max and data.startswith(_CRLF, start + len(content))
-        ):
+        if not has_valid_size or not data.startswith(_CRLF, start + len(content)):
             return None
         write = Write(written, content, int(exptime) if exptime else 0)
         return Proposal((write,), RequestId(client, int(number)) if client else None)
@@ -125,9 +130,10 @@ class RequestParser(InputBuffer):
         data = self._data
         position = 0
         while position < len(data) and len(requests) < count_max:
-            # This shortcut for complete reads and writes saves a tenth of a server's processor time.
-            # The shortcut never decides that a request is malformed.
-            if self._syntax is None and not (self._line or self._details) and (match := _match_plain(data, position)):
+            # The shortcuts for complete reads and writes save a tenth of a server's CPU time. They never reject a
+            # request: whatever they don't recognize falls through to the grammar.
+            is_between_requests = self._syntax is None and not self._line and self._details is None
+            if is_between_requests and (match := _match_plain(data, position)):
                 start = match.end()
                 if name := match[1]:
                     requests.append(Read(name))
@@ -148,8 +154,9 @@ class RequestParser(InputBuffer):
                 put, position = found
                 requests.append(put)
                 continue
-            if self._syntax is None and not (self._line or self._details) and (match := _match_fetch(data, position)):
-                requests.append(ReadRange(match[1], int(match[2]), int(match[3]), None, True))  # Each get of S3.
+            if is_between_requests and (match := _match_fetch(data, position)):  # Each GetObject of S3.
+                with_details = True  # A keyword argument would allocate a dictionary for each request.
+                requests.append(ReadRange(match[1], int(match[2]), int(match[3]), None, with_details))
                 position = match.end()
                 continue
             self._position = position
@@ -160,7 +167,7 @@ class RequestParser(InputBuffer):
             if request is None:
                 break
             if isinstance(request, SetDetails):
-                self._details = BadRequest("attributes were sent twice", False) if self._details else request
+                self._details = BadRequest("attributes were sent twice", close=False) if self._details else request
             elif self._details is not None:
                 requests.append(_with_details(request, self._details))
                 self._details = None
@@ -171,7 +178,10 @@ class RequestParser(InputBuffer):
 
     def _plain_put(self, data: bytes, position: int) -> tuple[Proposal, int] | None:
         """Return a complete and valid put that has the form of `encode_put`, and where it ends; otherwise None."""
-        if self._syntax or self._line or self._details or not (match := _match_put(data, position)):
+        if self._syntax or self._line or self._details:
+            return None
+        match = _match_put(data, position)
+        if match is None:
             return None
         json_bytes, encoded, client, number, name, numbytes = match.groups()
         start = match.end()
@@ -206,14 +216,17 @@ class RequestParser(InputBuffer):
         if b"" in words or b"\t" in line:
             words = [word for word in line.replace(b"\t", b" ").split(b" ") if word]
             if not words:
-                return BadRequest("empty line; try help", False)
+                return BadRequest("empty line; try help", close=False)
         try:
             prefix, syntax = find_syntax(words)
-            if syntax.content_attribute and words[syntax.words_before_content :]:
+            has_content = syntax.content_attribute and words[syntax.words_before_content :]
+            if has_content:
                 return self._begin_content(prefix, syntax, words)
             return syntax.build(syntax.parse(prefix, words, self._max_file_bytes))
         except LineError as error:
-            return self._stop(str(error)) if error.is_end_unknown else BadRequest(str(error), False)
+            if error.is_end_unknown:
+                return self._stop(str(error))
+            return BadRequest(str(error), close=False)
 
     def _next_unusual_line(self) -> bytes | None:
         """Return a line that is incomplete, or contains telnet's options, without these; None if more has to arrive.
@@ -227,7 +240,8 @@ class RequestParser(InputBuffer):
             line_end = data.find(b"\n", start, end_max)
             end = end_max if line_end < 0 else line_end
             escape_at = data.find(ESCAPE, start, end)
-            line = self._line + data[start : end if escape_at < 0 else escape_at]
+            text_end = end if escape_at < 0 else escape_at
+            line = self._line + data[start:text_end]
             if len(line.removesuffix(_CR)) > LINE_BYTES_MAX or line.startswith(TLS_HANDSHAKE):
                 return line
             if escape_at < 0:
@@ -268,9 +282,11 @@ class RequestParser(InputBuffer):
         values = self._values
         self._values = {}
         self._syntax = None
-        if fault and syntax.kind is SetDetails:  # The change that follows must not be made without them.
+        if not fault:
+            return syntax.build(values, content)
+        if syntax.kind is SetDetails:  # The change that follows must not be made without its attributes.
             return self._stop(fault)
-        return BadRequest(fault, False) if fault else syntax.build(values, content)
+        return BadRequest(fault, close=False)
 
     def _has_counted_cr(self) -> bool:
         """Tell whether the content's last byte belongs to the line end: numbytes is one too high.
@@ -286,7 +302,7 @@ class RequestParser(InputBuffer):
 
     def _stop(self, why: str) -> BadRequest:
         self.close()
-        return BadRequest(why, True)
+        return BadRequest(why, close=True)
 
     def close(self) -> None:
         """Drop everything that has been fed, and ignore what follows."""
@@ -302,18 +318,22 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
         return request
     if isinstance(details, BadRequest):
         return details
-    if not isinstance(request, Proposal) or not hasattr(command := request.commands[-1], "attributes"):
-        return BadRequest(_NO_CHANGE_FOLLOWS, False)
+    if not isinstance(request, Proposal):
+        return BadRequest(_NO_CHANGE_FOLLOWS, close=False)
+    command = request.commands[-1]
+    if not hasattr(command, "attributes"):
+        return BadRequest(_NO_CHANGE_FOLLOWS, close=False)
     try:
         attributes = with_flags(flags_of(command.attributes), parse_attributes(bytes_of(details.content)))
     except ValueError as error:
-        return BadRequest(str(error), False)
+        return BadRequest(str(error), close=False)
     if isinstance(command, commands.ImportFile | commands.ImportVersion):
         command = replace(command, modified_us=details.modified_us)
         attributes = fold_origin(attributes, details.origin)
     elif details.modified_us or details.origin:
-        return BadRequest("only an import can set the date of a file; use the attribute mtime", False)
+        return BadRequest("only an import can set the date of a file; use the attribute mtime", close=False)
     elif isinstance(command, commands.Copy | commands.CopyVersion):
         command = replace(command, keeps_attributes=False)
-    command = replace(command, attributes=attributes) if attributes else command
+    if attributes:
+        command = replace(command, attributes=attributes)
     return Proposal((*request.commands[:-1], command), request.once, request.is_transaction)

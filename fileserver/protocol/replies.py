@@ -52,8 +52,9 @@ _WORDS: Final[dict[type, bytes]] = {
     ListVersions: b"VERSIONS",
     ListAllVersions: b"VERSIONS",
     ListRules: b"RULES",
+    queries.ListUsers: b"USERS",
+    queries.ListSecrets: b"STATUS",
 }
-_WORDS.update({queries.ListUsers: b"USERS", queries.ListSecrets: b"STATUS"})
 _WATCH_RETRY_SECONDS: Final = 1
 _COMMIT: Final = b"COMMIT %d\r\n"
 
@@ -93,7 +94,10 @@ def encode_error(error: Error) -> bytes:
 def encode_results(results: Sequence[Result], proposals: Sequence[Proposal]) -> bytes:
     """Return the replies to proposals, joined."""
     if type(results) is range:
-        return b"OK %d\r\n" % results.start if len(results) == 1 else b"OK %d\r\n" * len(results) % tuple(results)
+        if len(results) == 1:
+            return b"OK %d\r\n" % results.start
+        template = b"OK %d\r\n" * len(results)
+        return template % tuple(results)
     if len(results) == 1:
         return _encode_result(results[0], proposals[0])
     return b"".join(map(_encode_result, results, proposals))
@@ -168,10 +172,12 @@ def encode_answer(answer: answers.Answer) -> bytes | Sequence[Piece]:  # noqa: C
         case answers.Users():
             return _sized(b"USERS", [_lines_of(answer, with_details=False)])
         case answers.Locations(extents):
-            return _sized(b"BLOBS", [b"%d %d %d %d %d %d\n" % (it.offset, *it.blob_id, *it[2:]) for it in extents])
+            lines = [b"%d %d %d %d %d %d\n" % (offset, *blob_id, start, end) for offset, blob_id, start, end in extents]
+            return _sized(b"BLOBS", lines)
         case answers.Key(credential, secret, old_keys):
             old = b",".join(b"%d:%b" % (each.credential, each.secret.hex().encode()) for each in old_keys)
-            return b"KEY %d %b%b\r\n" % (credential, secret, old and b" " + old)
+            separator = b" " if old else b""
+            return b"KEY %d %b%b%b\r\n" % (credential, secret, separator, old)
         case answers.Link(url):
             return _sized(b"LINK", [url.encode()])
         case BucketSettings():
@@ -224,7 +230,6 @@ def encode_stream(
     A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
     ``grow`` learns the size that has been collected, and returns an error if there is no memory for it.
     """
-    is_dump = isinstance(query, Dump)
     with_details = isinstance(query, ListFiles | Dump) and query.with_details
     encode_files = partial(encode_dumped_files, with_details=with_details)
     collected: list[bytes] = []
@@ -261,9 +266,17 @@ def encode_stream(
             case _:
                 yield (encode_error(item),)
                 return
+    yield _end_of_stream(query, collected, with_details=with_details)
+
+
+def _end_of_stream(query: StreamQuery, collected: list[bytes], *, with_details: bool) -> Sequence[bytes]:
+    """Return the last line of a dump, or the whole reply to any other query."""
+    if isinstance(query, Dump):
+        return (END,)
     if isinstance(query, queries.ListSecrets):
         collected = [b"{%b}" % b", ".join(filter(None, collected))]
-    yield (END,) if is_dump else _sized(_WORDS.get(type(query), b"DIR" if with_details else b"LIST"), collected)
+    word = _WORDS.get(type(query), b"DIR" if with_details else b"LIST")
+    return _sized(word, collected)
 
 
 def _encode_instant(found: answers.FoundInstant) -> Sequence[bytes]:

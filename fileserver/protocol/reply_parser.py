@@ -132,7 +132,10 @@ def _items(buffer: ReplyBuffer) -> Iterator[Item | None]:
         last: Item
         if form := _FORMS.get(word):
             fields = form.fields(line)
-            last = form.build(*fields) if form.size_at is None else (yield from _with_content(buffer, form, fields))
+            if form.size_at is None:
+                last = form.build(*fields)
+            else:
+                last = yield from _with_content(buffer, form, fields)
         elif word in _LISTINGS:
             last = yield from _listing(buffer, _LISTINGS[word], line)
         elif word in (b"SETTINGS", b"DUMP"):
@@ -192,19 +195,22 @@ def _dump(buffer: ReplyBuffer, line: bytes) -> _Steps[Item]:
             arrived.append(_dumped_file(*record))
         if arrived:
             yield FilePage(arrived, 0)
-        elif (line := (yield from _line(buffer))).startswith(b"FILE "):
-            yield (yield from _with_content(buffer, _FILE, _FILE.fields(line)))
+            files -= len(arrived)
+            continue
+        line = yield from _line(buffer)
+        if line.startswith(b"FILE "):
+            last = yield from _with_content(buffer, _FILE, _FILE.fields(line))
+            yield last
+            files -= 1
         elif line.startswith(b"LOST "):
             yield answers.LostFile(*_LOST.fields(line))
+            files -= 1
         elif line.startswith(b"FINGERPRINTS "):
             yield answers.Fingerprints(*_FINGERPRINTS.fields(line))
-            continue
         elif line == b"CHECKING":
             yield FilePage([], 0)
-            continue
         else:
             return _error(line)
-        files -= len(arrived) or 1
     line = yield from _line(buffer)
     return End() if line == b"END" else _error(line)
 
@@ -265,6 +271,12 @@ class _Form:
             raise malformed(next(line for line in lines.split(b"\n") if not pattern.fullmatch(line)))
         return matches
 
+    def rows(self, content: bytes) -> list[Any]:
+        """Return the fields of each line in the content of a reply, which may be empty."""
+        if not content:
+            return []
+        return self.matches(content.removesuffix(b"\n"))
+
     def _compile(self) -> re.Pattern[bytes]:
         self._pattern = re.compile(b"^%b$" % self._expression(), re.MULTILINE)
         return self._pattern
@@ -301,7 +313,8 @@ def _contents(
 ) -> Contents | Excerpt:
     if file_size:
         attributes = parse_attributes(encoded) if encoded else ()
-        attributes = with_flags(int(flags), attributes) if flags else attributes
+        if flags:
+            attributes = with_flags(int(flags), attributes)
         origin = Origin(int(identity)).packed if identity and identity != version else ()
         file = File(int(version), int(exptime) * MICROSECONDS, int(file_size), b"", attributes, int(date or 0), origin)
         return Excerpt(file, 0, content, bool(date), bool(identity), bool(flags))
@@ -317,8 +330,9 @@ def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]
     attributes = parse_attributes(encoded) if encoded else ()
     if flags:
         attributes = with_flags(int(flags), attributes)
-    details = attributes, int(date or 0), Origin(*map(int, numbers.split(b","))).packed if numbers else ()
-    return name, as_file((int(version), int(exptime) * MICROSECONDS, int(size), content, *details))
+    origin = Origin(*map(int, numbers.split(b","))).packed if numbers else ()
+    deadline_us = int(exptime) * MICROSECONDS
+    return name, as_file((int(version), deadline_us, int(size), content, attributes, int(date or 0), origin))
 
 
 def _file_page(lines: bytes) -> FilePage:
@@ -369,17 +383,17 @@ def _status(_size: bytes, content: bytes) -> answers.Status:
 
 
 def _locations(_size: bytes, content: bytes) -> answers.Locations:
-    matches = (map(int, match) for match in (_LOCATION.matches(content.removesuffix(b"\n")) if content else []))
+    matches = (map(int, match) for match in _LOCATION.rows(content))
     return answers.Locations([Location(offset, BlobId(*blob), start, end) for offset, *blob, start, end in matches])
 
 
 def _locks(_size: bytes, content: bytes) -> answers.Locks:
-    matches = _CLAIM.matches(content.removesuffix(b"\n")) if content else []
+    matches = _CLAIM.rows(content)
     return answers.Locks([Claim(lease, parse_spans(spans), is_wanted == b"1") for lease, is_wanted, spans in matches])
 
 
 def _quotas(_size: bytes, content: bytes) -> answers.Quotas:
-    matches = _QUOTA.matches(content.removesuffix(b"\n")) if content else []
+    matches = _QUOTA.rows(content)
     return answers.Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in matches])
 
 
@@ -392,16 +406,15 @@ def _upload(
 
 
 def _uploads(_size: bytes, content: bytes) -> answers.UploadList:
-    return answers.UploadList(
-        [_upload(*match) for match in _UPLOAD.matches(content.removesuffix(b"\n"))] if content else [], 0
-    )
+    return answers.UploadList([_upload(*match) for match in _UPLOAD.rows(content)], 0)
 
 
 def _parts(_size: bytes, content: bytes) -> answers.PartList:
     first, _, lines = content.removesuffix(b"\n").partition(b"\n")
+    matches = _PART.matches(lines) if lines else []
     parts = {
         int(number): UploadedPart(int(revision), int(size), int(date), parse_attributes(encoded))
-        for number, revision, size, date, encoded in (_PART.matches(lines) if lines else [])
+        for number, revision, size, date, encoded in matches
     }
     return answers.PartList(_upload(*_UPLOAD.fields(first))._replace(parts=parts), 0)
 
@@ -409,7 +422,7 @@ def _parts(_size: bytes, content: bytes) -> answers.PartList:
 def _users(_size: bytes, content: bytes) -> answers.Users:
     matches_of: dict[bytes, list[list[bytes]]] = {}
     salts: dict[bytes, bytes] = {}
-    for name, *match, salt in _SETTING.matches(content.removesuffix(b"\n")) if content else []:
+    for name, *match, salt in _SETTING.rows(content):
         matches_of.setdefault(name, []).append(match)
         if salt:
             salts[name] = salt
@@ -419,19 +432,20 @@ def _users(_size: bytes, content: bytes) -> answers.Users:
 def _user(name: bytes, matches: list[list[bytes]]) -> User:
     permissions = tuple((level, prefix) for level, prefix, _, _ in matches if level)
     requests_per_second = max(int(limit or 0) for _, _, limit, _ in matches)
-    return User(name, 0, HIDDEN_TOKEN if any(token for *_, token in matches) else b"", permissions, requests_per_second)
+    has_token = any(token for *_, token in matches)
+    return User(name, 0, HIDDEN_TOKEN if has_token else b"", permissions, requests_per_second)
 
 
 def _key(credential: bytes, secret: bytes, old: bytes) -> answers.Key:
     pairs = re.findall(rb"([0-9]{1,20}):((?:[0-9a-f]{2})+)", old or b"")
-    return answers.Key(
-        int(credential), secret, tuple(answers.Key(int(number), bytes.fromhex(text.decode())) for number, text in pairs)
-    )
+    old_keys = tuple(answers.Key(int(number), bytes.fromhex(text.decode())) for number, text in pairs)
+    return answers.Key(int(credential), secret, old_keys)
 
 
 def _partly_known(version: bytes, date: bytes, _size: bytes, content: bytes) -> answers.FoundInstant:
     matches = _UNKNOWN.matches(content.removesuffix(b"\n"))
-    names, prefixes = (tuple(name for word, name in matches if word == kind) for kind in (b"file", b"prefix"))
+    names = tuple(name for word, name in matches if word == b"file")
+    prefixes = tuple(name for word, name in matches if word == b"prefix")
     return answers.FoundInstant(Instant(int(version), int(date)), Unknown(names, prefixes))
 
 
