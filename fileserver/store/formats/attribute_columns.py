@@ -69,17 +69,16 @@ class ColumnReader:
 
     def read(self, count: Any, packed: Any, keys: Any, texts: Any) -> None:
         """Read a chunk. Can raise TypeError and ValueError as well as BadSnapshot."""
-        if not 0 < count <= _PLACES_MAX or (end := max(places := unpack_numbers(packed, count)) + 1) > _PLACES_MAX:
+        places = unpack_numbers(packed, count) if 0 < count <= _PLACES_MAX else []
+        if not places or max(places) >= _PLACES_MAX:
             raise BadSnapshot("a column of attributes has too many or too few files")
-        if {*map(type, keys + texts)} != {str} or keys != sorted({*keys} - {ORIGIN_KEY, FLAGS_ATTRIBUTE})[
-            :FEW_ATTRIBUTES
-        ]:
+        if {*map(type, keys + texts)} != {str} or not _are_column_keys(keys):
             raise BadSnapshot(f"columns of attributes are invalid: {keys!r:.50}")
         columns = [self._short.share(text.split(_SEPARATOR)) for text in texts]
         rows = zip(*[_pairs(key, values, count) for key, values in zip(keys, columns, strict=True)], strict=True)
         waiting = self.waiting
         checksums = self._checksums
-        missing = end - len(self.waiting)
+        missing = max(places) + 1 - len(waiting)
         waiting += [()] * missing
         checksums += [0] * missing
         for place, attributes, checksum in zip(places, rows, checksums_of(keys, columns, count), strict=True):
@@ -93,6 +92,11 @@ class ColumnReader:
         taken = self.waiting[:files], self._checksums[:files]
         del self.waiting[:files], self._checksums[:files]
         return taken
+
+
+def _are_column_keys(keys: list[str]) -> bool:
+    """Return whether keys are few, sorted, unique and not reserved."""
+    return len(keys) <= FEW_ATTRIBUTES and keys == sorted({*keys} - {ORIGIN_KEY, FLAGS_ATTRIBUTE})
 
 
 def _pairs(key: str, values: Sequence[str], count: int) -> Iterable[tuple[str, str]]:

@@ -91,6 +91,8 @@ _MARKS: Final = (_PLAIN, _COMPRESSED)
 _END: Final = b"\xff"
 _SIZE: Final = struct.Struct("<I")
 _SECTION: Final = struct.Struct("<BI")
+
+# The bits in the kind of a run.
 _EXPTIMES: Final = 1
 _AUTHORS: Final = 2
 _CREDENTIALS: Final = 4
@@ -98,6 +100,7 @@ _ONCE: Final = 8
 _CAS: Final = 16
 _PUTS: Final = 32
 _KEEPS_ACCESS: Final = 64
+
 _RUN_KINDS: Final = frozenset(kind for kind in range(_PUTS + _CAS) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _TEXT_SIZES: Final = struct.Struct("<II")
 _PROPOSALS: Final = 128
@@ -136,8 +139,11 @@ def encode_batch(
     Raises:
         ValueError: the log can't hold the value of a field, or the cluster version lacks a command.
     """
-    date_head = _DOUBTFUL_DATE_HEAD if type(date_us) is DoubtfulDate else _DATE_HEAD
-    buffers = [_PLAIN, date_head, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
+    if date_us > 0:
+        date_head = _DOUBTFUL_DATE_HEAD if type(date_us) is DoubtfulDate else _DATE_HEAD
+        buffers = [_PLAIN, date_head, _DATE_US.pack(min(date_us, DATE_US_MAX))]
+    else:
+        buffers = [_PLAIN]
     content_bytes = 0
     try:
         for (command_type, _), group in groupby(proposals, run_type):
@@ -153,8 +159,10 @@ def encode_batch(
         raise ValueError(f"a number is out of range: {error}") from error
     buffers.append(_END)
     plain = b"".join(buffers)
-    if compress and content_bytes >= CONTENT_BYTES_MIN and (packed := compress_block(memoryview(plain)[1:])):
-        return b"".join((_COMPRESSED, _SIZE.pack(len(plain) - 1), packed))
+    if compress and content_bytes >= CONTENT_BYTES_MIN:
+        packed = compress_block(memoryview(plain)[1:])
+        if packed:
+            return b"".join((_COMPRESSED, _SIZE.pack(len(plain) - 1), packed))
     return plain
 
 
@@ -194,7 +202,7 @@ def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes], keys: tuple
         numbers.append(once.number)
     count = len(names)
     kind = _KEEPS_ACCESS if proposals[0].keeps_access else 0
-    head = len(buffers)
+    head = len(buffers)  # The section's head is filled in last, once its kind is known.
     sizes = [*map(len, contents)]
     buffers += b"", bytes(map(len, names)), *names, sizes_column(count).pack(*sizes), *contents
     if any(exptimes):
@@ -222,8 +230,9 @@ def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes], keys: tuple
 
 def _encode_attributes(keys: Sequence[str], attributes: Sequence[Attributes]) -> tuple[bytes, bytes, bytes]:
     packed_keys = _END.join((*map(str.encode, keys), b""))
-    values = _END.join((*map(str.encode, [*chain.from_iterable(chain(*attributes))][1::2]), b""))
-    _decode_keys(packed_keys)
+    keys_and_values = [*chain.from_iterable(chain(*attributes))]
+    values = _END.join((*map(str.encode, keys_and_values[1::2]), b""))
+    _decode_keys(packed_keys)  # Raises ValueError for keys that the replicas would reject.
     if len(packed_keys) + len(values) > ATTRIBUTES_BYTES_MAX:
         _check_sizes(attributes)
     return _TEXT_SIZES.pack(len(packed_keys), len(values)), packed_keys, values
@@ -245,17 +254,18 @@ def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], clust
         once = proposal.once
         author = proposal.author
         staged = proposal.staged
-        option = proposal.address if proposal.address and cluster_version >= VERSION_5 else proposal.keeps_access
-        items.append(
-            (
-                commands,
-                bool(proposal.is_transaction),
-                once and (once.client, once.number),
-                author and (author.name, author.credential),
-                staged and (staged.number, staged.sizes),
-                *([option] if option else ()),
-            )
-        )
+        item: list[object] = [
+            commands,
+            bool(proposal.is_transaction),
+            None if once is None else (once.client, once.number),
+            None if author is None else (author.name, author.credential),
+            None if staged is None else (staged.number, staged.sizes),
+        ]
+        if proposal.address and cluster_version >= VERSION_5:
+            item.append(proposal.address)
+        elif proposal.keeps_access:
+            item.append(proposal.keeps_access)
+        items.append(item)
     encoded = cbor2.dumps(items)
     buffers += _SECTION.pack(_PROPOSALS, len(encoded)), encoded, *pieces
     return sum(map(len, pieces))
@@ -342,10 +352,14 @@ def _decode_attributes(count: int, read: _Read) -> Sequence[Attributes]:
     keys_bytes, values_bytes = _TEXT_SIZES.unpack(read(_TEXT_SIZES.size))
     keys = _decode_keys(read(keys_bytes))
     values = read(values_bytes).split(_END)
-    if values.pop() or len(values) != count * len(keys):
+    unterminated = values.pop()
+    if unterminated or len(values) != count * len(keys):
         raise ValueError(f"{count} puts with {len(keys)} keys have {len(values)} values")
     pairs = zip(cycle(keys), map(bytes.decode, values))
-    attributes = tuple(zip(*[pairs] * len(keys), strict=True)) or ((),) * count
+    if keys:
+        attributes = tuple(zip(*[pairs] * len(keys), strict=True))  # Each put takes the next len(keys) pairs.
+    else:
+        attributes = ((),) * count
     if keys_bytes + values_bytes > ATTRIBUTES_BYTES_MAX:
         _check_sizes(attributes)
     return attributes
@@ -374,7 +388,9 @@ def _decode_proposals(encoded: bytes, read: _Read, cluster_version: int) -> list
     proposals = []
     items = cbor2.loads(encoded, max_depth=_PROPOSALS_DEPTH, allow_indefinite=False, immutable=True)
     for commands, is_transaction, once, author, staged, *options in items:
-        address = options.pop() if options and type(options[0]) is str and cluster_version >= VERSION_5 else ""
+        address = ""
+        if options and type(options[0]) is str and cluster_version >= VERSION_5:
+            address = options.pop()
         if options not in ([], [True]):
             raise ValueError(f"a proposal has unknown options: {options!r:.50}")
         proposal = Proposal(

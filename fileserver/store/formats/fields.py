@@ -57,8 +57,10 @@ def _is_short(field: Any) -> bool:
 
 def are_attributes(field: Any) -> bool:
     """Return whether a value consists of pairs of strings in order of key, and those that servers set are valid."""
-    if type(field) is not tuple or not field:
-        return type(field) is tuple
+    if type(field) is not tuple:
+        return False
+    if not field:
+        return True
     # A transaction can have over 100,000 pairs, so nothing here loops in Python.
     if {*map(type, field)} != {tuple} or {*map(len, field)} != {2}:
         return False
@@ -67,7 +69,9 @@ def are_attributes(field: Any) -> bool:
         return False
     if keys[0] == ORIGIN_KEY and not is_folded_origin(texts[0]):
         return False
-    flags = texts[keys.index(FLAGS_ATTRIBUTE)] if FLAGS_ATTRIBUTE in keys else "1"
+    if FLAGS_ATTRIBUTE not in keys:
+        return True
+    flags = texts[keys.index(FLAGS_ATTRIBUTE)]
     return _match_flags(flags) is not None and int(flags) <= FLAGS_MAX
 
 

@@ -86,9 +86,17 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
     lineages = history.lineages
     replaced = history.replaced
     bounds = history.transactions.bounds
-    versions = history.next_version, history.first_version, history.first_with_content
-    totals = len(lineages.by_number), len(bounds) // 2, replaced.size_bytes
-    yield cbor2.dumps((chunks.HISTORY, *_Head(*versions, *totals, lineages.last_number, len(replaced.in_lineages))))
+    head = _Head(
+        next_version=history.next_version,
+        first_version=history.first_version,
+        first_with_content=history.first_with_content,
+        lineages=len(lineages.by_number),
+        transactions=len(bounds) // 2,
+        replaced_bytes=replaced.size_bytes,
+        last_lineage=lineages.last_number,
+        in_lineages=len(replaced.in_lineages),
+    )
+    yield cbor2.dumps((chunks.HISTORY, *head))
     yield from chunks.item_chunks(chunks.SPANS, bounds, _BOUNDS_PER_CHUNK)
     in_lineages = ((change, *place) for change, place in replaced.in_lineages.items())
     while some := [*islice(in_lineages, _IN_LINEAGES_PER_CHUNK)]:
@@ -158,17 +166,19 @@ def _encode_slot(
     if isinstance(slot, WriteRun):
         names, contents, sizes, clock_us, deadlines, clients = slot
         optional = (deadlines, clients) if deadlines or clients else ()
-        shared = contents and [
-            SHARED if version in current_versions else each for version, each in enumerate(contents, versions.start)
-        ]
+        column: Sequence[Any] | None = contents
+        if contents:
+            by_version = enumerate(contents, versions.start)
+            shared = [SHARED if version in current_versions else each for version, each in by_version]
+            column = _without_ropes(shared, ropes)
         size_bytes = sum(sizes) + sum(map(len, names + clients)) + _CHANGE_BYTES * len(names)
-        return (names, shared and _without_ropes(shared, ropes), sizes, clock_us, *optional), size_bytes, ropes
+        return (names, column, sizes, clock_us, *optional), size_bytes, ropes
     is_shared = slot.content is not None and versions.start in current_versions
     content = SHARED if is_shared else slot.lineage or slot.content
     size_bytes = len(slot.name) + _CHANGE_BYTES + (len(content) if isinstance(content, bytes) else 0)
     if type(content) is tuple:
         ropes = [content]
-        size_bytes = size_bytes + _rope_bytes(content)
+        size_bytes += _rope_bytes(content)
         content = IN_PLAIN
     fields = slot.kind, slot.name, content, slot.start, slot.end, slot.deadline_us, slot.clock_us, slot.client
     return fields, size_bytes, ropes
@@ -186,8 +196,12 @@ def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
             chunk_bytes = 0
         chunk_bytes += size_bytes
         if any(versions) or fields.count(_NO_CONTENT) < len(fields):
-            details = (pack_numbers(dates), attributes) if attributes else (pack_numbers(dates),) if any(dates) else ()
-            groups.append((first, versions, writer.encode(_without_ropes(fields, ropes)), *details))
+            group: list[Any] = [first, versions, writer.encode(_without_ropes(fields, ropes))]
+            if attributes or any(dates):
+                group.append(pack_numbers(dates))
+            if attributes:
+                group.append(attributes)
+            groups.append(group)
     if groups:
         yield from _after_ropes(ropes, cbor2.dumps((chunks.REPLACED, *groups)))
 
@@ -199,7 +213,10 @@ def _replaced_groups(history: History) -> Iterator[tuple[_Group, int]]:
     for changes, slot in zip(history.versions_by_slot(), history.slots(), strict=True):
         if changes.start < start:
             continue
-        in_runs += (slot.contents if type(slot) is WriteRun else None) or [None] * len(changes)
+        if type(slot) is WriteRun and slot.contents:
+            in_runs += slot.contents
+        else:
+            in_runs += [None] * len(changes)
         versions, contents, dates, attributes = history.replaced.columns(changes)
         fields: list[Any] = [_NO_CONTENT if each is None else each for each in contents]
         for at, version in enumerate(versions):
@@ -233,8 +250,12 @@ class HistoryRestore:
         self._table = state.table
         self._reader = reader
         self._kept = state.kept
-        self._head = head = _Head(*fields)
-        self._lineages = self._replaced_bytes = self._in_lineages = self._last_change = 0
+        head = _Head(*fields)
+        self._head = head
+        self._lineages = 0
+        self._replaced_bytes = 0
+        self._in_lineages = 0
+        self._last_change = 0
         self._ropes: deque[Rope] = deque()
         if not 0 < head.first_version <= head.first_with_content <= head.next_version:
             raise BadSnapshot("the versions of the history are out of order")
@@ -330,8 +351,10 @@ class HistoryRestore:
             raise BadSnapshot("a name in the history is not a byte string")
         lineage = field if type(field) is int and 0 < field <= self._history.lineages.last_number else 0
         content: Content | None = None if lineage else field
-        if field in (SHARED, IN_PIECES):
-            content = self._file(name).content if field == SHARED else self._take_pieces()
+        if field == SHARED:
+            content = self._file(name).content
+        elif field == IN_PIECES:
+            content = self._take_pieces()
         elif field == IN_PLAIN:
             content = self._ropes.popleft()
         _check_content(content, end - start)
@@ -365,8 +388,14 @@ class HistoryRestore:
 
     def _replaced_content(self, change: int, version: int, field: Any) -> Content:
         history = self._history
-        field = self._ropes.popleft() if field == IN_PLAIN else field
-        content = history.content(version) if field is None else self._take_pieces() if field == IN_PIECES else field
+        if field is None:
+            content = history.content(version)
+        elif field == IN_PLAIN:
+            content = self._ropes.popleft()
+        elif field == IN_PIECES:
+            content = self._take_pieces()
+        else:
+            content = field
         if not isinstance(content, bytes | tuple):
             raise BadSnapshot("replaced content is damaged")
         self._replaced_bytes += size_of(content)

@@ -45,13 +45,16 @@ _ROW_BYTES: Final = 250
 _ATTRIBUTE_BYTES: Final = 100
 _CHUNK_BYTES: Final = PIECE_BYTES // 2
 _CONTENT_AT: Final = NUMBERS.stop
+_INT64_MAX: Final = 2**63 - 1
 
 
 class KeptSnapshot:
     """The rules and rows of a store as they were when this object was created."""
 
     def __init__(self, state: State) -> None:
-        self._head: Final = state.kept.rows, b"%x" % state.kept.digest, state.dated_clock_us
+        self._rows: Final = state.kept.rows
+        self._digest: Final = b"%x" % state.kept.digest
+        self._dated_clock_us: Final = state.dated_clock_us
         self._rule_set: Final = state.rule_set()
         self._index = state.kept.index.copy()
 
@@ -61,10 +64,12 @@ class KeptSnapshot:
 
     def chunks(self, writer: PieceWriter) -> Iterator[bytes]:
         """Encode them."""
-        # While a backup is restored, there are rows without rules.
-        if self._rule_set or self._head[0]:
-            for lines in group_up_to(_CHUNK_BYTES, self._rule_set.lines()) if self._rule_set else [[]]:
-                yield cbor2.dumps((RULES, *self._head, b"".join(lines)))
+        head = RULES, self._rows, self._digest, self._dated_clock_us
+        if self._rule_set:
+            for lines in group_up_to(_CHUNK_BYTES, self._rule_set.lines()):
+                yield cbor2.dumps((*head, b"".join(lines)))
+        elif self._rows:  # While a backup is restored, there are rows without rules.
+            yield cbor2.dumps((*head, b""))
         rows: list[Row] = []
         size = 0
         for row in self._index.all_rows():
@@ -78,8 +83,10 @@ class KeptSnapshot:
                 yield from piece_chunks(pieces_of(content), writer)
             rows.append(row)
             size += _ROW_BYTES + len(row.name) + (len(content) if type(content) is bytes else 0)
-            if row.attributes or row.origin:
-                size += attributes_bytes(row.attributes) + _ATTRIBUTE_BYTES * (len(row.attributes) + bool(row.origin))
+            if row.attributes:
+                size += attributes_bytes(row.attributes) + _ATTRIBUTE_BYTES * len(row.attributes)
+            if row.origin:
+                size += _ATTRIBUTE_BYTES
         if rows:
             yield from _row_chunks(rows, writer)
         self.close()
@@ -142,12 +149,16 @@ class KeptReader:
         attributes, origin = unfold_origin(attributes)
         if len(attributes) <= FEW_ATTRIBUTES:
             attributes = tuple(map(shared_attribute, attributes))
+        attributes = self._reader.share_attributes(attributes)
+        # Reuse the previous row's objects where they are equal, to save memory.
         name = last.name if fields[0] == last.name else fields[0]
-        shared = self._reader.share_attributes(attributes), last.client if client == last.client else client
-        row = self._last = Row._make((name, *fields[1:_CONTENT_AT], content, *shared, origin))
+        if client == last.client:
+            client = last.client
+        row = Row._make((name, *fields[1:_CONTENT_AT], content, attributes, client, origin))
+        self._last = row
         if {type(name), type(client)} != {bytes} or {*map(type, row[1:_CONTENT_AT])} != {int} or not is_complete(row):
             raise BadSnapshot("a field of a kept version is invalid")
-        if max(map(abs, fields[NUMBERS])) >> 63:
+        if max(map(abs, fields[NUMBERS])) > _INT64_MAX:
             raise BadSnapshot("a number of a kept version is out of range")
         if (path_of(name), name, row.id) <= (path_of(last.name), last.name, last.id):
             raise BadSnapshot("the kept versions are out of order")

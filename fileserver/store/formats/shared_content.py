@@ -93,7 +93,9 @@ class PieceWriter:
         new: list[Piece] = []
         place = loose = 0
         while place < len(rope):
-            rope_part = self._rope_part_at(ids, place) if is_searched and ids[place] in self._places else None
+            rope_part = None
+            if is_searched and ids[place] in self._places:
+                rope_part = self._rope_part_at(ids, place)
             if new and (rope_part or loose == 2 or len(new) == _PIECES_AT_ONCE):
                 yield new
                 new = []
@@ -103,7 +105,8 @@ class PieceWriter:
                 place += rope_part.end - rope_part.start
             else:
                 new.append(rope[place])
-                loose += type(rope[place]) is bytes
+                if type(rope[place]) is bytes:
+                    loose += 1
                 place += 1
         if new:
             yield new
@@ -123,7 +126,8 @@ class PieceWriter:
         number, start = divmod(self._places[ids[place]], _PLACES_PER_ROPE)
         ours = memoryview(ids)[place:]
         theirs = memoryview(self._ropes[number])[start:]
-        length = next(compress(range(len(ours)), map(ne, ours, theirs)), min(len(ours), len(theirs)))
+        mismatches = compress(range(len(ours)), map(ne, ours, theirs))
+        length = next(mismatches, min(len(ours), len(theirs)))
         return RopePart(number, start, start + length) if length >= _ROPE_PART_PIECES_MIN else None
 
     def _number(self, piece: bytes) -> bytes | int:
@@ -136,7 +140,10 @@ def encode_plain(ropes: Sequence[Sequence[Extent]]) -> tuple[Any, ...]:
     """Return the number of blobs in each rope, and columns with the numbers, sizes and checksums of all blobs."""
     ids = [extent.blob.id for extent in chain.from_iterable(ropes)]
     digests = [extent.blob.digest for extent in chain.from_iterable(ropes)]
-    return bytes(map(len, ropes)), *map(pack_numbers, zip(*ids, strict=True)), *([digests] if any(digests) else [])
+    columns = bytes(map(len, ropes)), *map(pack_numbers, zip(*ids, strict=True))
+    if any(digests):
+        return *columns, digests
+    return columns
 
 
 def encode_small(rope: Rope) -> list[Any]:
@@ -246,7 +253,8 @@ class PieceReader:
         reader = PieceReader(self._sealer)  # The pieces have no numbers.
         reader.extend_rope(fields)
         self.blobs.update(reader.blobs)
-        if is_loose(rope := reader.take_rope()) or not is_small(rope):
+        rope = reader.take_rope()
+        if is_loose(rope) or not is_small(rope):
             raise ValueError("sealed content of the history is invalid")
         return rope
 
@@ -274,7 +282,9 @@ class PieceReader:
             return Extent(blob, start, end)
         # Copies that were appended to are different ropes with the same extents.
         key = blob.id, start, end
-        return self._extents.get(key) or self._extents.setdefault(key, Extent(blob, start, end))
+        if key not in self._extents:
+            self._extents[key] = Extent(blob, start, end)
+        return self._extents[key]
 
     def share_attributes(self, attributes: Attributes) -> Attributes:
         """Return equal attributes that share memory with earlier ones, as those of copies do, if they are large."""

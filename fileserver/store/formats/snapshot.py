@@ -16,7 +16,7 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator
 from itertools import chain, islice
 from typing import Any, ClassVar, Final, NamedTuple
 
@@ -85,8 +85,10 @@ class StoreSnapshot:
         self._history = state.history.copy()
         self._kept = KeptSnapshot(state)
         self._dates = state.first_date_us, state.date_us, *state.dates.numbers()
-        self._new_bytes = state.meter.total_bytes, state.meter.confirmed_bytes
-        self._purges = state.purges.count, *sorted(state.purges.erased.items())
+        self._total_bytes = state.meter.total_bytes
+        self._confirmed_bytes = state.meter.confirmed_bytes
+        self._purge_count = state.purges.count
+        self._erased = sorted(state.purges.erased.items())
         self._purged_blobs = state.sealer.table.purged.copy()
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
@@ -136,38 +138,53 @@ class StoreSnapshot:
         self._clients.close()
         yield from chunks.user_chunks(self._users)
         if any(self._admissions):
-            yield cbor2.dumps((chunks.ADMISSIONS, *self._admissions[: None if self._admissions.revoked_us else -1]))
+            # Release 0.5.0 can't read the last field, so it is left out unless it is set.
+            admissions = self._admissions if self._admissions.revoked_us else self._admissions[:-1]
+            yield cbor2.dumps((chunks.ADMISSIONS, *admissions))
         if self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
         yield from self._lock_chunks
-        current_versions: set[int] = set()
-        oldest = self._history.first_version
-        while (files := self._next_files()) or not self._view.closed:
-            if not files:  # An empty chunk lets the server go on while it passes many newer files.
-                yield cbor2.dumps((chunks.ATTRIBUTES,))
-                continue
-            others = (yield from column_chunks(files)) if self._has_columns else files
-            yield from _file_chunks(files, self._writer)
-            yield from chunks.attribute_chunks(others)
-            # A change shares large content through its lineage. If it has loose bytes, the file was compacted.
-            current_versions.update(
-                [it.version for _, it in files if it.version >= oldest and type(it.content) is not tuple]
-            )
+        current_versions = yield from self._table_chunks()
         yield from self._kept.chunks(self._writer)
         yield from history_chunks(self._history, current_versions, self._writer)
         yield from self._purge_chunks(to_rewrite)
         yield cbor2.dumps((chunks.END,))
 
+    def _table_chunks(self) -> Generator[bytes, None, set[int]]:
+        """Encode all files with their attributes, and return the versions whose content the history can share."""
+        current_versions: set[int] = set()
+        oldest = self._history.first_version
+        while True:
+            files = self._next_files()
+            if not files:
+                if self._view.closed:
+                    return current_versions
+                # An empty chunk keeps the server responsive while the view skips many newer files.
+                yield cbor2.dumps((chunks.ATTRIBUTES,))
+                continue
+            without_columns = files
+            if self._has_columns:
+                without_columns = yield from column_chunks(files)
+            yield from _file_chunks(files, self._writer)
+            yield from chunks.attribute_chunks(without_columns)
+            # A change shares large content through its lineage. If it has loose bytes, the file was compacted.
+            current_versions.update(
+                [file.version for _, file in files if file.version >= oldest and type(file.content) is not tuple]
+            )
+
     def _next_files(self) -> list[tuple[bytes, File]]:
-        # The second step finds the view's end if only a few newer files were left.
-        return self._view.step(FILES_PER_CHUNK) or ([] if self._view.closed else self._view.step(FILES_PER_CHUNK))
+        files = self._view.step(FILES_PER_CHUNK)
+        if not files and not self._view.closed:
+            # A second step finds the view's end if only a few newer files were left.
+            files = self._view.step(FILES_PER_CHUNK)
+        return files
 
     def _purge_chunks(self, to_rewrite: list[BlobId]) -> Iterator[bytes]:
         yield from chunks.item_chunks(chunks.PURGED, self._history.purged.items(), CLIENTS_PER_CHUNK)
-        if self._new_bytes[0]:
-            yield cbor2.dumps((chunks.METER, *self._new_bytes))
-        if self._purges[0]:
-            yield cbor2.dumps((chunks.ERASED, *self._purges))
+        if self._total_bytes:
+            yield cbor2.dumps((chunks.METER, self._total_bytes, self._confirmed_bytes))
+        if self._purge_count:
+            yield cbor2.dumps((chunks.ERASED, self._purge_count, *self._erased))
         yield from chunks.item_chunks(chunks.TO_REWRITE, to_rewrite, CLIENTS_PER_CHUNK)
 
 
@@ -249,7 +266,9 @@ class StoreRestore:
             BadSnapshot: the chunk is damaged or doesn't belong here. The restore can't be continued.
         """
         kind, fields = chunks.decode_chunk(chunk)
-        if self._ended or (self._totals is None) != (kind == chunks.HEADER):
+        expects_header = self._totals is None
+        is_header = kind == chunks.HEADER
+        if self._ended or is_header != expects_header:
             raise BadSnapshot("the chunks are out of order")
         try:
             if kind in chunks.ONLY_NUMBERS:
@@ -368,7 +387,8 @@ class StoreRestore:
             if isinstance(contents[0], bytes):
                 raise BadSnapshot("the pieces of a file are missing")
             self._state.table.load_layout(names[0], contents[0])
-        sizes = [*map(size_of if tuple in map(type, contents) else len, contents)]
+        has_ropes = tuple in map(type, contents)
+        sizes = [*map(size_of if has_ropes else len, contents)]  # `len` is faster.
         if self._reader.has_rope:
             raise BadSnapshot("there are pieces that belong to no file")
         self._state.table.load(

@@ -155,7 +155,9 @@ def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
         if not (file.attributes or file.origin):
             continue
         pairs = fold_origin(file.attributes, file.origin)
-        if len(pairs) == 1 and len(name) <= SHORT_NAME_BYTES_MAX and (flags := flags_of(pairs)):
+        suits_flags_chunk = len(pairs) == 1 and len(name) <= SHORT_NAME_BYTES_MAX
+        flags = flags_of(pairs) if suits_flags_chunk else 0
+        if flags:
             flagged[name] = flags
         else:
             items.append((name, *pairs))
@@ -204,15 +206,18 @@ def load_users(users: UserTable, fields: Sequence[Any]) -> None:
     require_numbers(last_credential, *(item[1] for item in items))
     for name, credential, settings, *rest in items:
         key_credential, key, *others = rest or (0, b"")
-        *others, dates, since_us = others if others[1:] and type(others[-2]) is dict else (*others, {}, 0)
+        dates: Any = {}
+        since_us: Any = 0
+        has_dates = len(others) >= 2 and type(others[-2]) is dict
+        if has_dates:
+            *others, dates, since_us = others
         require_numbers(key_credential, since_us, *dates, *dates.values())
         if type(name) is not bytes or type(settings) is not bytes or type(key) is not bytes:
             raise BadSnapshot("a user's name or settings aren't byte strings")
         if any([*map(type, each)] != [bool, int, int, bytes] for each in others):
             raise BadSnapshot("an old secret of a user is invalid")
-        users.load(
-            name, credential, settings, key_credential, key, tuple(OldSecret(*each) for each in others), dates, since_us
-        )
+        old_secrets = tuple(OldSecret(*each) for each in others)
+        users.load(name, credential, settings, key_credential, key, old_secrets, dates, since_us)
     users.last_credential = last_credential
 
 
@@ -240,7 +245,10 @@ def piece_chunks(pieces: Rope, writer: PieceWriter) -> Iterator[bytes]:
         yield cbor2.dumps((ROPE, number))
         return
     for part in writer.divide(pieces):
-        yield cbor2.dumps((ROPE_PART, *part) if isinstance(part, RopePart) else (PIECES, *writer.encode_rope(part)))
+        if isinstance(part, RopePart):
+            yield cbor2.dumps((ROPE_PART, *part))
+        else:
+            yield cbor2.dumps((PIECES, *writer.encode_rope(part)))
 
 
 def multipart_chunks(upload: MultipartUpload, writer: PieceWriter) -> Iterator[bytes]:
@@ -280,7 +288,8 @@ def decode_files(fields: Sequence[Any], reader: PieceReader) -> FileColumns:
         for place, rope in zip(places, ropes, strict=True):
             contents[place] = rope
     is_in_pieces = type(contents[0]) is int and contents[0] == IN_PIECES
-    if not set(map(type, contents[is_in_pieces:])) <= {bytes, tuple}:
+    inline = contents[1:] if is_in_pieces else contents
+    if not set(map(type, inline)) <= {bytes, tuple}:
         raise BadSnapshot("the content of a file is not a byte string")
     return (
         names,

@@ -56,7 +56,8 @@ class SnapshotSurvey:
         elif kind == snapshot_chunks.RESERVED:
             self.promised.update(self._in_staging)
             while self._in_staging:
-                del self._needed[self._in_staging.popitem()[0]]
+                blob_id, _ = self._in_staging.popitem()
+                del self._needed[blob_id]
         if kind != snapshot_chunks.PIECES:
             self._in_rope.clear()
         self._needed.update(reader.blobs)

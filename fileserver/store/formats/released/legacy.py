@@ -48,9 +48,13 @@ from fileserver.store.tables.history.replaced import WRITES_MAX
 BATCH_MARK: Final = b"\1"
 _HEAD: Final = struct.Struct("<BI")
 _NUMBER: Final = struct.Struct("<Q")
+
+# The flags of a batch.
 _ARGUMENTS: Final = 1
 _EXPTIMES: Final = 2
 _COMPRESSED: Final = 4
+
+# Operations.
 _WRITE: Final = 1
 _ONCE: Final = 8
 _BY: Final = 12
@@ -162,17 +166,23 @@ def _transaction_of(items: Sequence[_Item], count: int, content: bytes | int) ->
     sizes = tuple(size if isinstance(size, int) else 0 for *_, size in items)
     if len(items) != count or (isinstance(content, bytes) and len(content) != sum(sizes)):
         raise ValueError("a transaction is incomplete")
-    staged, whole = (Staged(content, sizes), b"") if isinstance(content, int) else (None, content)
+    if isinstance(content, int):
+        staged = Staged(content, sizes)
+        whole = b""
+    else:
+        staged = None
+        whole = content
     read = BytesIO(whole).read
     commands = tuple(_command_of(item, read(min(size, len(whole)))) for item, size in zip(items, sizes, strict=True))
     return Proposal(commands, is_transaction=True, staged=staged)
 
 
 def _command_of(item: _Item, content: bytes) -> Command:
-    cls = _COMMANDS.get(item[0])
+    operation, name, argument, exptime, _ = item
+    cls = _COMMANDS.get(operation)
     if cls is None:
-        raise ValueError(f"the batch has the unknown operation {item[0]}")
-    values = zip(_LAYOUTS[cls][1:], (*item[1:4], content), strict=True)
+        raise ValueError(f"the batch has the unknown operation {operation}")
+    values = zip(_LAYOUTS[cls][1:], (name, argument, exptime, content), strict=True)
     fields: dict[Any, Any] = {field: value for field, value in values if field}
     if "content" in fields:
         fields["content"] = as_content(content)
