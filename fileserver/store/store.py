@@ -89,7 +89,9 @@ class Store(State):
     is_halfway: bool = attrs.field(default=False, init=False)
     """Whether a batch has paused, perhaps in the middle of a transaction. No client may see the store then."""
     _work: Work[Sequence[Result]] | None = attrs.field(default=None, init=False, repr=False)
-    _charges: tuple[int, int] = attrs.field(default=(0, 0), init=False, repr=False)
+    _paused_steps: int = attrs.field(default=0, init=False, repr=False)
+    _paused_new_bytes: int = attrs.field(default=0, init=False, repr=False)
+    """The meter's readings when the batch paused."""
     _early_results: Sequence[Result] | None = attrs.field(default=None, init=False, repr=False)
     is_unloaded: bool = attrs.field(default=False, init=False)
     """Whether the files, kept versions, uploads and history are missing, so that no query may look at them."""
@@ -125,8 +127,13 @@ class Store(State):
         if results is not None:
             self._early_results = None
             return results
-        work = self._work or self._apply(clock_us, session, payload, may_postpone=True)
-        meter.steps, meter.new_bytes = self._charges  # A background job may have charged the meter meanwhile.
+        work = self._work
+        if work is None:
+            work = self._apply(clock_us, session, payload, may_postpone=True)
+        # Background jobs charge the meter during a pause, and they differ between servers. Charges decide results,
+        # so the batch has to resume with exactly the readings that it left.
+        meter.steps = self._paused_steps
+        meter.new_bytes = self._paused_new_bytes
         self._work = None
         self.is_halfway = False
         try:
@@ -136,7 +143,8 @@ class Store(State):
         else:
             self._work = work
             self.is_halfway = True
-            self._charges = (meter.steps, meter.new_bytes)
+            self._paused_steps = meter.steps
+            self._paused_new_bytes = meter.new_bytes
         return results
 
     def _finish_batch(self) -> None:
@@ -154,7 +162,8 @@ class Store(State):
         elif batch.date_us:
             self.date_us = batch.date_us
             self.dated_clock_us = self.clock_us
-        self.first_date_us = self.first_date_us or batch.date_us
+        if not self.first_date_us:
+            self.first_date_us = batch.date_us
         results = yield from execute_batch(self, session, batch, may_postpone=may_postpone)
         while not self.history.trim(self.clock_us, slots_max=TRIMMED_AT_ONCE):
             yield
@@ -171,14 +180,16 @@ class Store(State):
             self.purges.finish(self.history)
         if clock_us > self.clock_us:
             self.clock_us = clock_us
-            if self.table.may_expire and (due := self.table.count_due(clock_us)):
+            due = self.table.count_due(clock_us) if self.table.may_expire else 0
+            if due:
                 self._expire(due)
             self._summary_before_expiry = None
             while self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
                 self.change_upload((abandoned, self._extended(abandoned, clock_us)))
             if self.stagings.deadlines:
                 self.stagings.expire(clock_us)
-            if (secrets_us := self.users.next_deadline_us) is not None and secrets_us <= clock_us:
+            secrets_us = self.users.next_deadline_us
+            if secrets_us is not None and secrets_us <= clock_us:
                 self.users.expire(clock_us)
             if self.history.next_trim_us() is not None:
                 self.history.trim(clock_us)
@@ -207,9 +218,12 @@ class Store(State):
             self._summary_before_expiry = self._summary()
             self.change_upload((abandoned, self._extended(abandoned, clock_us)))  # It may have 10,000 parts.
             return False
-        if not (self.table.may_expire and (due := self.table.count_due(clock_us))):
+        due = self.table.count_due(clock_us) if self.table.may_expire else 0
+        if not due:
             # Expiries have to come first, since they change what the history drops.
-            return self.history.next_trim_us() is None or self.history.trim(clock_us, slots_max=TRIMMED_AT_ONCE)
+            if self.history.next_trim_us() is None:
+                return True
+            return self.history.trim(clock_us, slots_max=TRIMMED_AT_ONCE)
         if due <= EXPIRED_AT_ONCE:
             return True
         self._summary_before_expiry = self._summary()
@@ -219,7 +233,8 @@ class Store(State):
     def _expire(self, files: int) -> None:
         if self.kept.rules.by_prefix:
             self._keep_expiring(files)
-        self.date_us = self.dates.date_batch(self.table.deadlines[files - 1][0], 0, self.date_us)
+        last_deadline_us, _, _ = self.table.deadlines[files - 1]
+        self.date_us = self.dates.date_batch(last_deadline_us, 0, self.date_us)
         for name, file in self.table.expire(files):
             self.history.add_replaced(name, file)
             self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
@@ -240,7 +255,8 @@ class Store(State):
         if self.cluster_version == BLOBS_SINCE < cluster_version and not self._is_just_restored:
             forget_removed_blobs(self.history)
         self.cluster_version = cluster_version
-        self.history.replaced.records_details = self.meter.is_enforced = cluster_version >= VERSION_4
+        self.history.replaced.records_details = cluster_version >= VERSION_4
+        self.meter.is_enforced = cluster_version >= VERSION_4
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:
@@ -272,8 +288,9 @@ class Store(State):
                 yield
 
     def _finish_migration(self) -> None:
-        for _ in self._migration or ():
-            pass
+        if self._migration is not None:
+            for _ in self._migration:
+                pass
         self._migration = None
 
     def end_session(self, session: int) -> None:
@@ -304,7 +321,9 @@ class Store(State):
 
     def dated(self, file: File) -> File:
         """Return a file with the date of the upgrade if it is older than that."""
-        return file if file.modified_us or not file.version else file._replace(modified_us=self.first_date_us)
+        if file.modified_us or not file.version:
+            return file
+        return file._replace(modified_us=self.first_date_us)
 
     def find_version(self, names: Iterable[Name]) -> Callable[[int], File | None]:
         """Return a function that finds a version among these files, or else in the history."""
@@ -339,7 +358,9 @@ class Store(State):
             deadline_us = min(idle_us, deadline_us or idle_us)
         if (secrets_us := self.users.next_deadline_us) is not None:
             deadline_us = min(secrets_us, deadline_us or secrets_us)
-        return deadline_us if trim_us is None else min(trim_us, deadline_us or trim_us)
+        if trim_us is not None:
+            deadline_us = min(trim_us, deadline_us or trim_us)
+        return deadline_us
 
     @property
     def files(self) -> int:
@@ -423,7 +444,8 @@ class Store(State):
             setattr(self, name, getattr(empty, name))
         if self.checkpoint is not None:
             self.checkpoint.close()
-        self.checkpoint = self._migration = None
+        self.checkpoint = None
+        self._migration = None
         self.on_unloaded()
         return free_in_steps(tables)
 
@@ -446,7 +468,9 @@ class Store(State):
         state.amendments.forget(state.version)
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
-        self._summary_before_expiry = self._early_results = self._migration = None
+        self._summary_before_expiry = None
+        self._early_results = None
+        self._migration = None
         self.is_unloaded = False
         self._is_just_restored = True
         self.upgrade(self.cluster_version)

@@ -131,7 +131,11 @@ def test_the_example_of_a_check_passes_only_in_the_open_version(source: Path, tm
     (check,), commit = examples_in("Adding a check"), source / "store/commands/commit.py"
     insert(commit, "from fileserver.store.refused", "from fileserver.model.errors import DENIED")
     insert(commit, "from fileserver.store.refused", f"from fileserver.model.versions import VERSION_{version}")
-    insert(commit, "        kept = (yield from", check.replace(f"VERSION_{SUPPORTED_VERSION}", f"VERSION_{version}"))
+    insert(
+        commit,
+        "        kept: Sequence[FileChange] = ()",
+        check.replace(f"VERSION_{SUPPORTED_VERSION}", f"VERSION_{version}"),
+    )
     done = run_tests(tmp_path, REPLAY)
     is_caught = "AssertionError: only the open cluster version may change" in done.stdout
     assert (done.returncode, is_caught) == ((0, False) if version == SUPPORTED_VERSION else (1, True)), done.stdout

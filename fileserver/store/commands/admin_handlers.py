@@ -55,7 +55,9 @@ def change_user(command: commands.SetUser | commands.RemoveUser, changes: Change
         if is_version_5 and not command.exists and is_deceptive(command.name.decode(errors="replace")):
             raise Refused(Invalid(Reason.DECEPTIVE_NAME) if changes.rights.admin else DENIED)
         _require_room_for_users(state, changes)
-        own_limit = (state.users.limit_of(changes.user) if is_version_5 else 0) if is_folder_admin else None
+        own_limit = None
+        if is_folder_admin:
+            own_limit = state.users.limit_of(changes.user) if is_version_5 else 0
         state.users.set(changes.rights, command.name, text, _date_for_users(state), own_limit, exists=command.exists)
     elif is_version_5 and is_folder_admin and command.name == ANYONE and state.users.limit_of(ANYONE):
         raise Refused(DENIED)  # The limit would go with the user.
@@ -85,18 +87,19 @@ def replace_secret(command: commands.ReplaceSecret, changes: Changes) -> None:
 
 
 def revoke_secrets(command: commands.RevokeSecrets, changes: Changes) -> None:
-    """End the secrets of one user, or of everybody. The latter isn't metered, so that no size makes it fail."""
+    """Revoke the secrets of one user, or of all users. The latter isn't metered, so it works for any number."""
     if command.name:
         state = _state_for_user(command.name, changes)
         state.users.revoke(changes.rights, command.name, state.date_us)
         return
-    revoke_invitations(state := changes.state_as(Role.OPERATOR))
+    state = changes.state_as(Role.OPERATOR)
+    revoke_invitations(state)
     for user in [each for each in state.users.by_name.values() if each.key or each.old_secrets]:
         state.users.revoke(changes.rights, user.name, state.date_us)
 
 
 def revoke_invitations(state: State) -> None:
-    """End all join tokens."""
+    """Revoke all join tokens."""
     revocations = state.admissions.revocations + 1
     state.admissions = state.admissions._replace(revocations=revocations, revoked_us=_date_for_users(state))
 
@@ -108,7 +111,7 @@ def set_quota(command: commands.SetQuota, state: State) -> Work[int]:
 
 
 def note_backup(changes: Changes) -> None:
-    """Note the date of a backup. That is the cluster's, so that no client's clock can silence the alert."""
+    """Record the date of a backup. Use the cluster's date, so that no client's clock can silence the alert."""
     if not changes.rights.may_back_up:
         raise Refused(DENIED)
     state = changes.state_as(Role.USER)
@@ -152,9 +155,9 @@ def import_file(command: commands.ImportFile, state: State) -> int:
                 state.history.drop_replaced(expiry, state.version)  # A purge finds only the last replacement.
     else:
         require_version(file, command.version)
-        state.table.put(
-            command.name, file._replace(attributes=attributes, origin=origin) if command.attributes else file
-        )
+        if command.attributes:
+            file = file._replace(attributes=attributes, origin=origin)
+        state.table.put(command.name, file)
     return command.version
 
 
@@ -178,13 +181,16 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
         raise Refused(Invalid(Reason.BAD_USER))
     if settings.users:
         state.users.replace_all(settings, state.clock_us)
-        for name, dates in settings.dates.items() if state.cluster_version >= VERSION_5 else ():
-            state.users.date_secrets(name, dates)
+        if state.cluster_version >= VERSION_5:
+            for name, dates in settings.dates.items():
+                state.users.date_secrets(name, dates)
     for quota in settings.quotas:
         yield from state.count_quota(quota.prefix, quota.bytes_max, quota.files_max)
-    for bucket in settings.rule_set.lifecycles if state.cluster_version >= VERSION_4 else ():
-        state.kept.rules.lifecycles.pop(bucket, None)  # Loading would add to rules that were set before the restore.
-        state.restored_us[bucket] = state.date_us
+    if state.cluster_version >= VERSION_4:
+        for bucket in settings.rule_set.lifecycles:
+            # Loading would add to rules that were set before the restore.
+            state.kept.rules.lifecycles.pop(bucket, None)
+            state.restored_us[bucket] = state.date_us
     state.load_rules(settings.rule_set)
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None
@@ -211,8 +217,9 @@ def checkpoint(command: commands.Checkpoint, state: State) -> Work[int]:
     if covers_details:
         summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
     text = summary.encode() + b"".join(rules)
-    views = table.view((b"",), b""), DumpView(state.kept.index, state.clock_us)
-    state.checkpoint = CheckpointState(command.name, text, *views, covers_details)
+    files = table.view((b"",), b"")
+    kept_versions = DumpView(state.kept.index, state.clock_us)
+    state.checkpoint = CheckpointState(command.name, text, files, kept_versions, covers_details)
     return 0
 
 

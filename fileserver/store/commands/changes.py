@@ -131,7 +131,8 @@ class Changes:
         # Writers may copy public files. The checks of anonymous clients would only fill the table of clients.
         if not name.startswith(self.rights.read) and self.rights.write and buckets.is_public(GET, name):
             self.check_available()
-            return (file := self._lookup(name)) and buckets.public_view(name, file)
+            file = self._lookup(name)
+            return None if file is None else buckets.public_view(name, file)
         self._authorize(name, self.rights.read)
         return self._lookup(name)
 
@@ -193,7 +194,10 @@ class Changes:
 
     def overwriting(self, name: Name, attributes: Attributes) -> Attributes:
         """Return the attributes that came with new content, and those of the present file that survive."""
-        if self._keeps_access and (old := self.open(name)) and old.attributes:
+        if not self._keeps_access:
+            return attributes
+        old = self.open(name)
+        if old is not None and old.attributes:
             attributes = after_overwrite(name, old.attributes, attributes)
             if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
                 raise Refused(Invalid(Reason.TOO_MANY_ATTRIBUTES))
@@ -202,7 +206,9 @@ class Changes:
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Give a file edited content, and return it. Attributes that described the old content are dropped."""
         origin = self._origin_after(self._lookup(name))
-        return self.write(name, content, deadline_us, attributes and after_edit(attributes), origin)
+        if attributes:
+            attributes = after_edit(attributes)
+        return self.write(name, content, deadline_us, attributes, origin)
 
     def _origin_after(self, old: File | None, renamed_us: int = 0) -> PackedOrigin:
         """Return the origin of a file's next version, after an edit, a rename or a change of attributes."""
@@ -233,12 +239,14 @@ class Changes:
 
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
-        moved = as_file((self._version + 1, *file[1:-1], self._origin_after(file, self._state.date_us)))
+        origin = self._origin_after(file, self._state.date_us)
+        moved = as_file((self._version + 1, *file[1:-1], origin))
         return self._link(name, file, target, moved, is_moved=True)
 
     def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
         layout = self._known_layout(name, file) if type(new.content) is tuple else None
-        self._add(WRITE, target, self.open(target), new, layout, is_link=True).source = SharedFile(name, file, is_moved)
+        effect = self._add(WRITE, target, self.open(target), new, layout, is_link=True)
+        effect.source = SharedFile(name, file, is_moved)
         return new
 
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
@@ -247,7 +255,8 @@ class Changes:
         layout = None
         self.spend(len(pieces_of(old.content)) if old else 0)
         sealer = self._state.sealer
-        if old is None or (before := self._layout_for_append(name, old)) is None:
+        before = None if old is None else self._layout_for_append(name, old)
+        if old is None or before is None:
             whole = sealer.seal(join_contents(old.content if old else b"", content))
             if type(whole) is tuple and (type(content) is tuple or len(whole) > LONG_ROPE_PIECES):
                 layout = Layout.of(whole)
@@ -258,7 +267,8 @@ class Changes:
                 layout = before.appended(content, sealer.seal)
             whole = layout.content
         size = (old.size if old else 0) + size_of(content)
-        attributes = attributes and after_edit(attributes)
+        if attributes:
+            attributes = after_edit(attributes)
         origin = self._origin_after(old)
         new = File(self._version + 1, deadline_us, size, whole, attributes, self._state.date_us, origin)
         self._add(APPEND, name, old, new, layout)
@@ -268,7 +278,9 @@ class Changes:
         if type(file.content) is not tuple:
             return None
         known = self._known_layout(name, file)
-        return Layout.of(file.content) if known is None and bytes in map(type, file.content[1:-1]) else known
+        if known is None and bytes in map(type, file.content[1:-1]):
+            return Layout.of(file.content)
+        return known
 
     def edit(self, name: Name, offset: int, content: Content, size: int, attributes: Attributes) -> File:
         """Put content at an offset of a file, which must exist, and give the file a size. A gap gets zeros."""
@@ -282,13 +294,16 @@ class Changes:
         start = min(offset, old.size)
         end = old.size if until >= size else until
         # A file that grows in many steps extends its last hole, instead of getting a piece each time.
-        hole = len(before.pieces[-1]) if 0 < start < offset and is_hole(before.pieces[-1]) else 0
+        hole = 0
+        if 0 < start < offset and is_hole(before.pieces[-1]):
+            hole = len(before.pieces[-1])
         inserted = join_all((self._zeros_of(offset - start + hole), content))
         self._state.meter.charge(STEPS_PER_PIECE * len(range(*before.places(start, end))))
         after = before.spliced(start - hole, end, inserted, self._state.sealer.seal_all)
         origin = self._origin_after(old)
         new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us, origin)
-        effect = self._add(APPEND if content and offset == old.size else WRITE, name, old, new, after)
+        kind = APPEND if content and offset == old.size else WRITE
+        effect = self._add(kind, name, old, new, after)
         effect.old_layout = before
         effect.edited = (start, end)
         return new
@@ -296,19 +311,25 @@ class Changes:
     def _zeros_of(self, count: int) -> Content:
         """Return zeros. Long gaps are holes, or before cluster version 4 repeat a blob that the proposal creates."""
         has_holes = self._state.cluster_version >= VERSION_4
-        if count <= (LOOSE_ZEROS_MAX if has_holes else PIECE_BYTES):
+        loose_max = LOOSE_ZEROS_MAX if has_holes else PIECE_BYTES
+        if count <= loose_max:
             return bytes(count)
         if count > ZEROS_MAX:
             raise Refused(Invalid(Reason.TOO_MUCH_WORK))
         if has_holes:
             whole, rest = divmod(count, len(LONGEST_HOLE))
             self._state.meter.charge(2 * STEPS_PER_PIECE * whole)
-            return (LONGEST_HOLE,) * whole + (LONGEST_HOLE[:rest],) * bool(rest)
+            holes = (LONGEST_HOLE,) * whole
+            if rest:
+                holes += (LONGEST_HOLE[:rest],)
+            return holes
         size = PIECE_BYTES if count <= _ZERO_EXTENTS_MAX * PIECE_BYTES else BLOB_BYTES_MAX
         self.spend(count // size)
         if size not in self._zeros:
             (self._zeros[size],) = self._state.sealer.seal_all([bytes(PIECE_BYTES)] * (size // PIECE_BYTES))
-        return join_all(((self._zeros[size],) * (count // size), (self._zeros[size][: count % size],)))
+        zeros = self._zeros[size]
+        whole, rest = divmod(count, size)
+        return join_all(((zeros,) * whole, (zeros[:rest],)))
 
     def update(self, name: Name, deadline_us: int, attributes: Attributes) -> None:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
@@ -340,7 +361,9 @@ class Changes:
         if self._state.cluster_version >= VERSION_4:
             return Past(self._state).range_of(name, file, max(start, 0), max(start, end, 0))
         # Rebuilding only a range can give other pieces, and so other blobs than on a server of release 0.4.0.
-        return slice_of(file.content or (self.read_version(name, file.version) or file).content, start, end)
+        if not file.content:
+            file = self.read_version(name, file.version) or file
+        return slice_of(file.content, start, end)
 
     def update_version(self, name: Name, version: int, attributes: Attributes) -> None:
         """Change the attributes of a current or kept version, which must exist. This has no place in a transaction."""
@@ -361,12 +384,18 @@ class Changes:
         past = Past(self._state)
         if error := past.nonexistent(at) or past.unknown((prefix,), at):
             raise Refused(error)
-        if (files := (yield from past.differences(prefix, at, BY_PREFIX_FILES_MAX))) is None:
+        files = yield from past.differences(prefix, at, BY_PREFIX_FILES_MAX)
+        if files is None:
             raise Refused(Invalid(Reason.TOO_MANY_CHANGED, (BY_PREFIX_FILES_MAX,)))
         if self._state.cluster_version < VERSION_4:
             return files
-        pairs = ((name, then, self._lookup(name)) for name, then in files)
-        return [(name, file) for name, then, now in pairs if (file := after_revert(then, now)) is not now]
+        changed = []
+        for name, then in files:
+            now = self._lookup(name)
+            reverted = after_revert(then, now)
+            if reverted is not now:
+                changed.append((name, reverted))
+        return changed
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
@@ -374,7 +403,9 @@ class Changes:
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
             self.spend(len(new.content))
-            self.effects[-1].new_layout = self._layouts[new.version] = self._new_layout(new.content)
+            layout = self._new_layout(new.content)
+            self.effects[-1].new_layout = layout
+            self._layouts[new.version] = layout
         return new
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
@@ -426,7 +457,8 @@ class Changes:
         if len(self.effects) > 1:  # A rename has two effects.
             meter.check_budget()
         meter.steps += _STEPS_PER_EFFECT
-        if new is not None and old is not None and new.origin and kind is not None and not is_link:
+        has_new_content = kind is not None and not is_link
+        if has_new_content and old is not None and new is not None and new.origin:
             # An edit copies the loose piece that it touches, and the layout. Only the larger of the two counts, so that
             # a full transaction fits into the budget unless its file has many thousands of pieces.
             pieces = len(pieces_of(new.content))
@@ -434,16 +466,24 @@ class Changes:
             meter.steps += pieces // _LAYOUT_PIECES_PER_STEP
         elif is_link:
             meter.new_bytes += _BYTES_PER_NAME + len(name)
-        # The steps decide results, and release 0.4.0 counts an origin as an attribute.
-        if new is not None and new.attributes and (count := len(new.attributes) + bool(new.origin)) > FEW_ATTRIBUTES:
-            self.charge(_STEPS_PER_ATTRIBUTE * count)
-            meter.new_bytes += _BYTES_PER_ATTRIBUTE * count
-        self._version += kind is not None
+        if new is not None and new.attributes:
+            count = len(new.attributes)
+            if new.origin:  # The steps decide results, and release 0.4.0 counts an origin as an attribute.
+                count += 1
+            if count > FEW_ATTRIBUTES:
+                self.charge(_STEPS_PER_ATTRIBUTE * count)
+                meter.new_bytes += _BYTES_PER_ATTRIBUTE * count
+
+        if kind is not None:
+            self._version += 1
         self._overlay[name] = new
         if layout is not None:
             self._layouts[self._version] = layout
-        old_layout = self._known_layout(name, old) if old and type(old.content) is tuple else None
-        self.effects.append(effect := Effect(kind, self._version, name, old, new, old_layout, layout))
+        old_layout = None
+        if old is not None and type(old.content) is tuple:
+            old_layout = self._known_layout(name, old)
+        effect = Effect(kind, self._version, name, old, new, old_layout, layout)
+        self.effects.append(effect)
         return effect
 
     def charge(self, steps: int) -> None:

@@ -78,7 +78,9 @@ class Commit:
     def record(self, effects: Sequence[Effect], upload: UploadChange | None) -> Work[None]:
         """Record all effects, or raise `Refused` and change nothing."""
         state = self._state
-        kept = (yield from self._kept_changes(effects)) if state.kept.rules.by_prefix else ()
+        kept: Sequence[FileChange] = ()
+        if state.kept.rules.by_prefix:
+            kept = yield from self._kept_changes(effects)
         if state.table.quotas.by_prefix:
             yield from self._check_quotas(effects, kept, upload)
         # Nothing may be refused from here on.
@@ -97,10 +99,16 @@ class Commit:
         for effect in effects:
             old = effect.old
             new = effect.new
-            size = (new.size if new else 0) - (old.size if old else 0)
+            size = files = 0
+            if new is not None:
+                size += new.size
+                files += 1
+            if old is not None:
+                size -= old.size
+                files -= 1
             if quotas.counts_unused and (effect.old_layout or effect.new_layout):
                 size += _unused_in(effect.new_layout) - _unused_in(effect.old_layout)
-            growth.append((effect.name, size, bool(new) - bool(old)))
+            growth.append((effect.name, size, files))
         if kept:
             for count, each in enumerate(self._state.kept.growth(kept), 1):
                 growth.append(each)
@@ -124,7 +132,7 @@ class Commit:
     def _kept_changes(self, effects: Sequence[Effect]) -> Work[list[FileChange]]:
         """Return the effects that take a version. Call this before the table changes.
 
-        A patch joins the change of its file before it, so that no rule keeps a database in the middle of a commit.
+        A patch is merged into the preceding change of its file, so that no rule keeps a half-committed database.
         """
         state = self._state
         common = state.version + 1, state.date_us, state.clock_us, self._client
@@ -158,8 +166,16 @@ class Commit:
                     is_append = earlier.is_append and change.is_append
                     change = earlier._replace(new=new, version=version, is_append=is_append, only_times=False)
             changes[version] = change
-        paused_at = state.meter.steps
-        meter = state.meter
+        if edits:
+            yield from self._add_undo_records(changes, edits)
+        if renames:
+            return (yield from self._with_renames(changes, renames))
+        return [*changes.values()]
+
+    def _add_undo_records(self, changes: dict[int, FileChange], edits: dict[int, list[Effect] | None]) -> Work[None]:
+        """Add an undo record to each change that consists only of edits, so that only overwritten bytes are kept."""
+        meter = self._state.meter
+        paused_at = meter.steps
         for count, (version, own) in enumerate(edits.items(), 1):
             if not count % meter.slice_files or meter.steps - paused_at >= meter.slice_steps:
                 paused_at = meter.steps
@@ -168,7 +184,6 @@ class Commit:
                 if count > 1:
                     meter.check_budget()
                 changes[version] = self._with_undo(changes[version], own)
-        return (yield from self._with_renames(changes, renames)) if renames else [*changes.values()]
 
     def _with_renames(self, changes: dict[int, FileChange], renames: dict[int, SharedFile]) -> Work[list[FileChange]]:
         """Mark the changes whose old content is charged under its new name."""
@@ -179,7 +194,10 @@ class Commit:
                 yield
             if state.kept.can_pass_charge(source.name, changes[version].name):
                 renamed.add(source.file.version)
-        return [it._replace(is_renamed=True) if it.old and it.old.version in renamed else it for it in changes.values()]
+        return [
+            change._replace(is_renamed=True) if change.old and change.old.version in renamed else change
+            for change in changes.values()
+        ]
 
     def _with_undo(self, change: FileChange, edits: list[Effect]) -> FileChange:
         name = change.name
@@ -235,8 +253,11 @@ class Commit:
         source = effect.source
         history = self._state.history
         clock_us = self._state.clock_us
-        old_lineage = self._lineage_of(name, old, moved) if moved and old else 0
-        new_lineage = self._lineage_of(source.name, source.file, moved) if source and source.is_moved else 0
+        old_lineage = new_lineage = 0
+        if moved and old:
+            old_lineage = self._lineage_of(name, old, moved)
+        if source and source.is_moved:
+            new_lineage = self._lineage_of(source.name, source.file, moved)
         if new and effect.kind is APPEND:
             history.add_append(name, old, new, clock_us, self._client)
         elif old and new and effect.edited and effect.edited != (0, old.size):
@@ -253,8 +274,10 @@ class Commit:
 
     def _lineage_of(self, name: Name, file: File, moved: _Moved) -> int:
         # A rename by prefix may replace a file before or after it has written its content elsewhere.
-        if (lineage := moved.get((name, file.version), 0)) is None:
-            lineage = moved[name, file.version] = self._state.history.detach(name, file)
+        lineage = moved.get((name, file.version), 0)
+        if lineage is None:
+            lineage = self._state.history.detach(name, file)
+            moved[name, file.version] = lineage
         return lineage
 
 
@@ -266,5 +289,6 @@ def _own_bytes(edit: Effect, start: int, end: int) -> int:
     """Return what only the old version holds after an edit, which copies the loose pieces that it touches."""
     before = edit.old_layout
     assert before is not None, "an edit has both layouts"
-    touched = before.pieces[slice(*before.places(max(start - 1, 0), end + 1))]
-    return max(end - start, sum([len(piece) for piece in touched if type(piece) is bytes])) + edit.freed_bytes
+    first, last = before.places(max(start - 1, 0), end + 1)
+    copied_bytes = sum([len(piece) for piece in before.pieces[first:last] if type(piece) is bytes])
+    return max(end - start, copied_bytes) + edit.freed_bytes

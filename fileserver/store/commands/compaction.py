@@ -50,7 +50,8 @@ def worst_window(layout: Layout) -> int | None:
         size = len(piece)
         if isinstance(piece, bytes):
             waste_bytes = 0 if start + size == layout.size else size + _PIECE_BYTES
-        elif size < (blob_id := piece.blob.id).size and blob_id in layout.partly_used:
+        elif size < piece.blob.id.size and piece.blob.id in layout.partly_used:
+            blob_id = piece.blob.id
             waste_bytes = max(size * blob_id.size // layout.partly_used[blob_id] - size, 0) + _PIECE_BYTES
         elif size < PIECE_BYTES and start + size < layout.size:
             waste_bytes = _PIECE_BYTES
@@ -96,7 +97,7 @@ def compact(command: Compact, state: State) -> None:
     old = state.table.layouts.get(name) or Layout.of(file.content)
     end = min(start + size_of(command.content), file.size)
     sources = [*_SOURCE.iter_unpack(command.sources)]
-    source_starts = [source[0] for source in sources]
+    source_starts = [source_start for source_start, _, _ in sources]
     parts: list[Content] = []
     unchanged_from = start
     for at, piece in old.placed(*old.places(start, end)):

@@ -80,21 +80,24 @@ def execute_batch(
     for item in batch:
         if isinstance(item, Proposal):
             proposals = [item]
-        elif (versions := (yield from write_all(state, item))) is None:
-            proposals = item.proposals()
-        elif len(batch) == 1:
-            return versions
         else:
-            results += versions
-            meter.batch_steps += _STEPS_PER_COMMAND * len(versions)
-            continue
+            versions = yield from write_all(state, item)
+            if versions is not None:
+                if len(batch) == 1:
+                    return versions
+                results += versions
+                meter.batch_steps += _STEPS_PER_COMMAND * len(versions)
+                continue
+            proposals = item.proposals()  # The shortcut declined, so each write takes the general path.
         for proposal in proposals:
+            # The meter's own test is cheap and almost always false, so it comes before any look at the commands.
             if may_postpone and meter.postpones(copies=True) and _is_postponed(proposal, meter):
                 return results
             if meter.batch_steps - paused_at >= meter.slice_steps:
                 paused_at = meter.batch_steps
                 yield
-            results.append((yield from execute(state, session, proposal)))
+            result = yield from execute(state, session, proposal)
+            results.append(result)
             meter.batch_steps += meter.steps + _STEPS_PER_COMMAND
     return results
 
@@ -115,36 +118,51 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
     author = proposal.author or ANONYMOUS
     once = proposal.once
     staged = proposal.staged
-    filled: tuple[Command, ...] | None = proposal.commands
+    commands = proposal.commands
+    is_staging_lost = False
     if staged is not None:
-        filled = _with_content(proposal.commands, staged, state.stagings.take(session, staged.number))
-    client = b"" if once is None else client_key(author.name, author.credential, once.client)
-    if once is not None and (known := state.clients.known_result(client, once.number, state.clock_us)) is not None:
-        return known
+        # Take the staging first, so that a duplicate or refused proposal frees it too.
+        filled = _with_content(commands, staged, state.stagings.take(session, staged.number))
+        if filled is None:
+            is_staging_lost = True
+        else:
+            commands = filled
+
+    client = b""
+    if once is not None:
+        client = client_key(author.name, author.credential, once.client)
+        known = state.clients.known_result(client, once.number, state.clock_us)
+        if known is not None:
+            return known
+
     rights = state.users.rights(author)
     # Where there are users, a name without a credential could be anybody's.
     recorded_name = author.name if author.credential or not state.users.by_name else b""
     changes = Changes(
-        state, session, rights, recorded_name, is_staging_lost=filled is None, keeps_access=proposal.keeps_access
+        state, session, rights, recorded_name, is_staging_lost=is_staging_lost, keeps_access=proposal.keeps_access
     )
     result: Result
     try:
         if proposal.is_transaction:
-            result = yield from _run_transaction(state, filled or proposal.commands, changes)
+            result = yield from _run_transaction(state, commands, changes)
         else:
-            outcome = handle(command := (filled or proposal.commands)[0], changes)
-            result = outcome if isinstance(outcome, _RESULTS) else (yield from outcome)
+            command = commands[0]
+            outcome = handle(command, changes)
+            if isinstance(outcome, _RESULTS):
+                result = outcome
+            else:
+                result = yield from outcome
             yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
             if DECLARATIONS[type(command)].event and state.cluster_version >= VERSION_5:
                 state.on_rights_changed(session, proposal, command)
     except Refused as refused:
         result = refused.error
+
     if state.meter.new_bytes and state.meter.is_enforced and isinstance(result, _RESULTS):
         state.meter.total_bytes += state.meter.new_bytes
     if once is not None and _is_final(result, rights, state.cluster_version):
-        state.clients.record(
-            client, once.number, result.version if isinstance(result, File) else result, state.clock_us
-        )
+        remembered = result.version if isinstance(result, File) else result
+        state.clients.record(client, once.number, remembered, state.clock_us)
     return result
 
 
@@ -184,12 +202,15 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
             return aborted or Aborted(Invalid(Reason.TOO_MUCH_WORK), position)
         meter.steps += _STEPS_PER_COMMAND
         try:
-            if not isinstance(outcome := handle(command, changes), _RESULTS):
+            outcome = handle(command, changes)
+            if not isinstance(outcome, _RESULTS):
                 yield from outcome
         except Refused as refused:
             if refused.error == DENIED:
                 return Aborted(DENIED, position)
-            aborted = aborted or Aborted(refused.error, position)  # Continue: a denial takes precedence.
+            # Report the first refusal, but continue, because a later denial takes precedence.
+            if aborted is None:
+                aborted = Aborted(refused.error, position)
     changes.check_available()
     if aborted is not None:
         return aborted

@@ -40,7 +40,10 @@ def require_version_or_absence(file: File | None, version: int) -> None:
 
 
 def parameters(content: Content) -> bytes:
-    """Return content that a command has to read. A server that has sealed it has a bug, and not all may have it."""
+    """Return the bytes of content that a command has to parse.
+
+    Sealed content is refused, because some replicas may lack its blobs. Only a buggy server would propose it.
+    """
     if not is_loose(content):
         raise Refused(STAGING_LOST)
     return bytes_of(content)
@@ -48,13 +51,16 @@ def parameters(content: Content) -> bytes:
 
 def require_room(file: File | None, added: Content, size_max: int) -> None:
     """Refuse content that would make a file too large."""
-    if (file.size if file else 0) + size_of(added) > size_max:
+    old_size = file.size if file else 0
+    if old_size + size_of(added) > size_max:
         raise Refused(TOO_LARGE)
 
 
 def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> int:
     """Return a file's deadline after a command that may leave the expiry as it is."""
-    return file.deadline_us if file and exptime == KEEP_EXPTIME else changes.deadline_us(exptime)
+    if file is not None and exptime == KEEP_EXPTIME:
+        return file.deadline_us
+    return changes.deadline_us(exptime)
 
 
 def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
@@ -69,7 +75,8 @@ def append(command: commands.Append, changes: Changes) -> int:
     file = changes.open(command.name)
     require_room(file, command.content, command.size_max)
     deadline_us = new_deadline_us(file, command.exptime, changes)
-    return changes.append(command.name, command.content, deadline_us, file.attributes if file else ()).version
+    attributes = file.attributes if file else ()
+    return changes.append(command.name, command.content, deadline_us, attributes).version
 
 
 def edit(command: commands.Patch | commands.Truncate, changes: Changes) -> int:
@@ -103,12 +110,17 @@ def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int
     """Copy a file, or one of its versions."""
     name = command.name
     target = command.target
-    changes.open(target)
-    found = changes.read(name) if isinstance(command, commands.Copy) else changes.read_version(name, command.version)
+    changes.open(target)  # A missing permission takes precedence over a missing source.
+    if isinstance(command, commands.Copy):
+        found = changes.read(name)
+    else:
+        found = changes.read_version(name, command.version)
     file = require_version(found, ANY_VERSION)
-    attributes = changes.overwriting(target, file.attributes if command.keeps_attributes else command.attributes)
-    make_copy = changes.copy if isinstance(command, commands.Copy) else changes.copy_version
-    return make_copy(name, file, target, attributes).version
+    requested = file.attributes if command.keeps_attributes else command.attributes
+    attributes = changes.overwriting(target, requested)
+    if isinstance(command, commands.Copy):
+        return changes.copy(name, file, target, attributes).version
+    return changes.copy_version(name, file, target, attributes).version
 
 
 def rename(command: commands.Rename, changes: Changes) -> int:
@@ -128,14 +140,18 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
         raise Refused(Invalid(Reason.EMPTY_PREFIX))
     changes.open(command.target)
     files = changes.select(command.name)
-    if files and not command.merges and (existing := next(changes.scan(command.target), None)):
-        raise Refused(WrongVersion(existing[1].version))
+    if files and not command.merges:
+        existing = next(changes.scan(command.target), None)
+        if existing is not None:
+            _, obstacle = existing
+            raise Refused(WrongVersion(obstacle.version))
     targets = {command.target + name[len(command.name) :]: (name, file) for name, file in files}
     if any(map(is_too_long, targets)):
         raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
     if command.target != command.name:
         yield from changes.meter.for_each(targets, lambda target: changes.move(*targets[target], target))
-        yield from changes.meter.for_each((name for name, _ in files if name not in targets), changes.delete)
+        vacated = (name for name, _ in files if name not in targets)
+        yield from changes.meter.for_each(vacated, changes.delete)
     return len(files)
 
 

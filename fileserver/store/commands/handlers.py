@@ -41,16 +41,16 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.Check():
             require_version_or_absence(changes.read(command.name), command.if_version)
         case commands.CheckPrefix():
-            require_version_or_absence(changes.any_file(command.name), ANY_VERSION if command.has_files else 0)
+            required = ANY_VERSION if command.has_files else 0
+            require_version_or_absence(changes.any_file(command.name), required)
         case commands.CheckTags():
             file_handlers.check_tags(command, changes)
         case commands.CheckIdentity():
             file_handlers.check_identity(command, changes)
         case commands.SetAttributes():
             file = require_version(changes.open(command.name), ANY_VERSION)
-            return changes.set_attributes(
-                command.name, file, file_handlers.merged(file.attributes, command.attributes)
-            ).version
+            attributes = file_handlers.merged(file.attributes, command.attributes)
+            return changes.set_attributes(command.name, file, attributes).version
         case commands.SetLease():
             return set_lease(command, changes)
         case commands.ResumeLease():
@@ -72,9 +72,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.BeginUpload():
             changes.begin_upload(command.name, command.upload, command.attributes)
         case commands.PutPart():
-            return upload_handlers.put_part(
-                command, changes.open_upload(command.name, command.upload), command.content, changes
-            )
+            upload = changes.open_upload(command.name, command.upload)
+            return upload_handlers.put_part(command, upload, command.content, changes)
         case commands.CopyPart():
             return upload_handlers.copy_part(command, changes)
         case commands.CompleteUpload():
@@ -159,7 +158,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.SetLifecycle():
             kept_handlers.set_lifecycle(command, changes)
         case commands.Revert():
-            deadline_us = current.deadline_us if (current := changes.open(command.name)) else 0
+            current = changes.open(command.name)
+            deadline_us = current.deadline_us if current else 0
             file = require_version(changes.read_version(command.name, command.version), ANY_VERSION)
             return changes.revert(command.name, file, deadline_us).version
         case commands.RevertAll():

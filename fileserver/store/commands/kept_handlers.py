@@ -42,8 +42,8 @@ def revert_all(command: commands.RevertAll, changes: Changes) -> Work[int]:
     """Make the files with a prefix what they were at a version."""
     files = yield from changes.differences(command.name, command.at)
     if changes.state_as(Role.USER).cluster_version >= VERSION_5:
-        files = [(name, file) for name, file in files if not ((now := changes.open(name)) and is_live_lock(now))]
-        yield from changes.meter.for_each(files, lambda each: check_unlocked(each[0], changes))
+        files = [(name, file) for name, file in files if not _is_held_lock(name, changes)]
+        yield from changes.meter.for_each((name for name, _ in files), lambda name: check_unlocked(name, changes))
 
     def revert(name: Name, file: File | None) -> None:
         if file is None:
@@ -55,6 +55,11 @@ def revert_all(command: commands.RevertAll, changes: Changes) -> Work[int]:
     return len(files)
 
 
+def _is_held_lock(name: Name, changes: Changes) -> bool:
+    file = changes.open(name)
+    return file is not None and is_live_lock(file)
+
+
 # Rules
 
 
@@ -64,9 +69,11 @@ def _has_white_space(prefix: Name) -> bool:
 
 
 def _require_share(counts: Mapping[Name, int], name: Name, state: State, changes: Changes) -> None:
-    """Let a folder's admin fill a tenth of the rules, for the whole top folder, and never the last tenth."""
+    """Limit folder admins to a tenth of all rules per top-level folder. The last tenth is reserved for full admins."""
     if state.cluster_version >= VERSION_5 and changes.has_limited_settings:
-        top = next(b"".join(each.partition(b"/")[:2]) for each in changes.rights.admin if name.startswith(each))
+        administered = next(prefix for prefix in changes.rights.admin if name.startswith(prefix))
+        folder, slash, _ = administered.partition(b"/")
+        top = folder + slash
         own = sum(count for prefix, count in counts.items() if prefix.startswith(top))
         if own > 0.1 * RULES_MAX or sum(counts.values()) > 0.9 * RULES_MAX:
             raise Refused(Invalid(Reason.SETTINGS_FULL, ("rules",)))
@@ -75,7 +82,8 @@ def _require_share(counts: Mapping[Name, int], name: Name, state: State, changes
 def set_rule(command: commands.SetRule, changes: Changes) -> None:
     """Add, change or end a rule."""
     # A restore sets its rules first, so that files which expire meanwhile are kept.
-    state = changes.state_as(Role.OPERATOR if changes.rights.has_all else Role.ADMIN, command.name)
+    role = Role.OPERATOR if changes.rights.has_all else Role.ADMIN
+    state = changes.state_as(role, command.name)
     rules = state.kept.rules.by_prefix
     limits = (command.age_us, command.versions)
     is_in_range = command.state in _STATES and all(commands.SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
@@ -86,12 +94,13 @@ def set_rule(command: commands.SetRule, changes: Changes) -> None:
         if command.state == RuleState.ENDED:
             raise Refused(NOT_FOUND)
         old = KeepRule(command.name, old.state)  # Nobody expects the limits of an ended rule to come back.
-    if command.name not in rules and len(rules) >= RULES_MAX:
-        raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
-    if command.name not in rules and changes.has_limited_settings and sum(map(len, rules)) > RULE_TEXT_BYTES_MAX:
-        raise Refused(Invalid(Reason.SETTINGS_FULL, ("rules",)))
-    if command.name not in rules and changes.has_limited_settings:
-        _require_share(dict.fromkeys((*rules, command.name), 1), command.name, state, changes)
+    if command.name not in rules:
+        if len(rules) >= RULES_MAX:
+            raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
+        if changes.has_limited_settings:
+            if sum(map(len, rules)) > RULE_TEXT_BYTES_MAX:
+                raise Refused(Invalid(Reason.SETTINGS_FULL, ("rules",)))
+            _require_share(dict.fromkeys((*rules, command.name), 1), command.name, state, changes)
     age_us = old.age_us if command.age_us == commands.SAME_LIMIT else command.age_us
     versions = old.versions if command.versions == commands.SAME_LIMIT else command.versions
     state.dated_clock_us = state.clock_us
@@ -104,10 +113,10 @@ def set_lifecycle(command: commands.SetLifecycle, changes: Changes) -> None:
     state = changes.state_as(Role.ADMIN, command.name)
     bucket = command.name
     lifecycles = state.kept.rules.lifecycles
-    if not is_bucket(bucket):
+    if not is_bucket(bucket) or not isinstance(command.content, bytes):  # A rope would be too long.
         raise Refused(Invalid(Reason.BAD_LIFECYCLE))
     try:
-        rules = parse_lifecycle(command.content if isinstance(command.content, bytes) else b"too long")
+        rules = parse_lifecycle(command.content)
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_LIFECYCLE)) from error
     if sum(map(len, lifecycles.values())) - len(lifecycles.get(bucket, ())) + len(rules) > RULES_MAX:
@@ -115,10 +124,13 @@ def set_lifecycle(command: commands.SetLifecycle, changes: Changes) -> None:
     if rules and changes.has_limited_settings and text_bytes({**lifecycles, bucket: rules}) > RULE_TEXT_BYTES_MAX:
         raise Refused(Invalid(Reason.SETTINGS_FULL, ("lifecycle rules",)))
     if len(rules) > len(lifecycles.get(bucket, ())):
-        _require_share({key: len(it) for key, it in {**lifecycles, bucket: rules}.items()}, bucket, state, changes)
-    lifecycles[bucket] = rules
-    if not rules:
-        del lifecycles[bucket]
+        counts = {prefix: len(own) for prefix, own in lifecycles.items()}
+        counts[bucket] = len(rules)
+        _require_share(counts, bucket, state, changes)
+    if rules:
+        lifecycles[bucket] = rules
+    else:
+        lifecycles.pop(bucket, None)
     state.kept.rules.revision += 1
     state.on_rules_changed()
 
@@ -138,22 +150,29 @@ def _remove_for_good(row: Row, state: State) -> None:
 
 def _one_version(name: Name, version: int, row: Row | None, until: int, state: State) -> Purged:
     """Describe a version that the transaction ``until`` has replaced; 0 if that isn't known."""
-    # Several patches or new times share one row.
-    first, last = (version, version) if row is None else (row.since or row.id, row.version)
-    versions = range(0) if row and row.flags & TOMBSTONE else range(first, last + 1)
+    if row is None:
+        versions = range(version, version + 1)
+    elif row.flags & TOMBSTONE:
+        versions = range(0)
+    else:  # Several patches or timestamp changes share one row.
+        versions = range(row.since or row.id, row.version + 1)
     replacing = range(until, until + _TRANSACTION_VERSIONS_MAX) if until else ALL_VERSIONS
     return Purged(name, state.version, versions, replacing=replacing)
 
 
 def _erase(purged: Purged, state: State) -> None:
-    """Have versions dropped from the history, from the blobs of patched files, and from the servers' directories."""
+    """Schedule versions for erasure from the history, the blobs of patched files, and the servers' directories."""
     if state.cluster_version < VERSION_4 or not purged.searched:
         return
     if state.cluster_version >= VERSION_5:
         state.meter.charge(_STEPS_PER_WHOLE_SEARCH if purged.replacing == ALL_VERSIONS else _STEPS_PER_SEARCH)
     state.purges.add(purged)
     table = state.table
-    for name in filter(purged.has_name, table.layouts) if purged.is_prefix else table.layouts.keys() & {purged.name}:
+    if purged.is_prefix:
+        patched = [*filter(purged.has_name, table.layouts)]
+    else:
+        patched = [purged.name] if purged.name in table.layouts else []
+    for name in patched:
         state.sealer.table.purged.update(table.layouts[name].partly_used)
         table.reshaped[name] = None
 
@@ -170,10 +189,12 @@ def purge(command: commands.Purge, changes: Changes) -> Work[int]:
     else:
         row = state.kept.find(name, command.version)
         file = state.table.get(name)
-        if file is not None and file.version == (command.version if row is None else row.version):
+        version = command.version if row is None else row.version
+        if file is not None and file.version == version:
             raise Refused(Invalid(Reason.IS_CURRENT))
         # Each server limits its own history, so the result can't depend on whether the history has the version.
-        if row is None and not (state.cluster_version >= VERSION_4 and 0 < command.version < state.version):
+        may_be_in_history = state.cluster_version >= VERSION_4 and 0 < command.version < state.version
+        if row is None and not may_be_in_history:
             raise Refused(NOT_FOUND)
         rows = [] if row is None else [row]
         purged = _one_version(name, command.version, row, row.until if row else 0, state)
@@ -193,10 +214,12 @@ def delete_version(command: commands.DeleteVersion, changes: Changes) -> None:
     row = state.kept.find(command.name, command.id)
     _remove_by_id(command, changes)
     state.purges.defer(state.clock_us)
-    _erase(_one_version(command.name, command.id, row, (row and row.until) or state.version, state), state)
+    until = row.until if row is not None and row.until else state.version
+    _erase(_one_version(command.name, command.id, row, until, state), state)
 
 
 def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
+    """Remove a version or tombstone. If it was the latest, the one before it takes its place."""
     name = command.name
     state = changes.state_as(Role.ADMIN, command.name)
     kept = state.kept
@@ -206,13 +229,17 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         _remove_for_good(row, state)
     elif file is None or file.version != command.id:
         raise Refused(NOT_FOUND)
-    is_current = file is not None and file.version == (command.id if row is None else row.version)
-    if not is_current and (row is None or row.until or file is not None):
+    removed_version = command.id if row is None else row.version
+    is_current = file is not None and file.version == removed_version
+    is_latest_deletion = file is None and row is not None and not row.until
+    if not is_current and not is_latest_deletion:
         return
+
+    start = None  # From when on the file's past becomes unknown.
     if file is not None:
         kept.charge_old_name(file)
+        start = (row or kept.index.row_of(name, file)).began
     previous = kept.index.last_of(name)
-    start = None if file is None else (row or kept.index.row_of(name, file)).began
     if previous is not None and previous.flags & KEPT:
         start = Instant(previous.until, previous.until_us) if previous.id == previous.version else previous.began
         version = _replace_unkept(name, kept.file_of(previous), changes)
@@ -257,7 +284,8 @@ def remove_due(command: commands.RemoveDue, changes: Changes) -> None:
     due = Due(state, state.clock_us, state.date_us)
     file = state.table.get(name)
     if command.upload:
-        if (upload := state.multipart.get(name, command.upload)) is not None and due.is_abandoned(upload):
+        upload = state.multipart.get(name, command.upload)
+        if upload is not None and due.is_abandoned(upload):
             changes.end_upload(upload)
     elif not command.version:
         if rule := kept.rules.by_prefix.get(name):
@@ -285,7 +313,8 @@ def remove_due_versions(command: commands.RemoveDueVersions, changes: Changes) -
 
 def _remove_if_due(name: Name, version: int, state: State, due: Due) -> None:
     index = state.kept.index
-    if (found := index.last_before(index.place_of(name, version + 1), name)) is not None:
+    found = index.last_before(index.place_of(name, version + 1), name)
+    if found is not None:
         place, row = found
         is_first = row.flags & TOMBSTONE != 0 and index.last_before(place, name) is None
         if version in (row.id, row.version) and due.removes(row, is_first=is_first):
@@ -315,11 +344,14 @@ def import_version(command: commands.ImportVersion, state: State) -> None:
     if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.
         return
     is_unbroken = command.details.startswith(UNBROKEN) and state.cluster_version >= VERSION_4
-    if row.flags & (KEPT | HAS_CONTENT) == KEPT and not _can_supply(following, row, is_unbroken=is_unbroken):
+    needs_later_content = row.flags & (KEPT | HAS_CONTENT) == KEPT
+    if needs_later_content and not _can_supply(following, row, is_unbroken=is_unbroken):
         return  # The restore finds this out when it counts the kept versions.
     if row.flags & HAS_CONTENT and current is not None and (current.version, current.size) == (row.version, row.size):
         row = row._replace(content=current.content)
-    kept.put(row if following is None else row._replace(name=following.name))
+    if following is not None:
+        row = row._replace(name=following.name)  # The rows of a file share one name object.
+    kept.put(row)
 
 
 def _can_supply(following: Row | None, row: Row, *, is_unbroken: bool) -> bool:

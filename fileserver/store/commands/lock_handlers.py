@@ -43,9 +43,11 @@ def set_lease(command: SetLease, changes: Changes) -> int:
     is_renewal = command.seconds and not command.is_new
     _remove_dead(state)
     old = locks.leases.get(lease)
-    # A lease that can still be resumed ends only at its user's request. Readers of its files know its word.
-    if old and old.deadline_us <= state.clock_us and not (old.version and (is_renewal or old.user != user)):
-        locks.remove_lease(lease)
+    if old is not None and old.deadline_us <= state.clock_us:
+        # Only its own user may discard a resumable lease, because anyone who can read its files knows its id.
+        stays_resumable = old.version and (is_renewal or old.user != user)
+        if not stays_resumable:
+            locks.remove_lease(lease)
     if lease in locks.leases or is_renewal:
         _require_lease(state, lease, user)
     elif command.seconds:
@@ -99,16 +101,20 @@ def check_lease(command: CheckLease, changes: Changes) -> None:
 
 def check_unlocked(name: Name, changes: Changes) -> None:
     """Raise Refused if a file is a held lock, or if a mount has locked the file or its database."""
-    if (file := changes.read(name)) and is_live_lock(file):
+    file = changes.read(name)
+    if file is not None and is_live_lock(file):
         raise Refused(in_use(name, "the holder of that lock"))
     state = changes.state_as(Role.USER)
     for locked in dict.fromkeys((database_of(name), name)):
-        if (file := state.table.get(locked)) and file.identity in state.locks.claims:
+        file = state.table.get(locked)
+        if file is not None and file.identity in state.locks.claims:
             changes.meter.charge(_STEPS_PER_SPAN * len(state.locks.claims[file.identity]))
             claims = state.locks.living_claims(file.identity, state.clock_us)
-            if lease := min((lease for lease, held in claims if not held.is_orphan), default=b""):
-                is_visible = locked.startswith(changes.rights.read)
-                raise Refused(in_use(locked, machine_of(lease)) if is_visible else in_use(name, "a mount"))
+            holders = [lease for lease, held in claims if not held.is_orphan]
+            if holders:
+                if not locked.startswith(changes.rights.read):
+                    raise Refused(in_use(name, "a mount"))
+                raise Refused(in_use(locked, machine_of(min(holders))))
 
 
 def set_locks(command: SetLocks, changes: Changes) -> int:
@@ -139,12 +145,16 @@ def set_locks(command: SetLocks, changes: Changes) -> int:
 def visible_claims(state: State, lease: bytes, identity: int, readable: tuple[Name, ...]) -> list[Claim]:
     """Return the claims on a file that a lease may see and has to respect, in order of lease."""
     claims = sorted(state.locks.living_claims(identity, state.clock_us))
-    present = state.table.name_of(identity, *(held.name for _, held in claims))
-    return [
-        Claim(owner, held.spans, held.is_wanted)
-        for owner, held in claims
-        if owner == lease or ((present or held.name).startswith(readable) and not (present and held.is_orphan))
-    ]
+    current_name = state.table.name_of(identity, *(held.name for _, held in claims))
+    visible = []
+    for owner, held in claims:
+        if current_name:
+            concerns_others = current_name.startswith(readable) and not held.is_orphan
+        else:
+            concerns_others = held.name.startswith(readable)
+        if owner == lease or concerns_others:
+            visible.append(Claim(owner, held.spans, held.is_wanted))
+    return visible
 
 
 def _can_resume(state: State) -> bool:
@@ -165,7 +175,8 @@ def _check_terms(command: SetLease | ResumeLease, changes: Changes) -> None:
 
 def _put_lease(state: State, command: SetLease | ResumeLease, user: Name) -> None:
     deadline_us = deadline_after(command.seconds, state.clock_us)
-    state.locks.put_lease(command.lease, Lease(user, deadline_us, state.version if _can_resume(state) else 0))
+    version = state.version if _can_resume(state) else 0
+    state.locks.put_lease(command.lease, Lease(user, deadline_us, version))
 
 
 def _can_regain(state: State, identity: int, held: Held, version: int, rights: Rights) -> bool:
@@ -174,13 +185,16 @@ def _can_regain(state: State, identity: int, held: Held, version: int, rights: R
     file = None if name is None else state.table.get(name)
     is_unchanged = held.is_orphan if file is None else file.version <= version
     # An open database would copy its old log over the one that a revert or restore has brought back.
-    if name and state.cluster_version >= VERSION_5 and (log := state.table.get(name + b"-wal")):
-        is_unchanged &= log.version <= version
+    if name and state.cluster_version >= VERSION_5:
+        log = state.table.get(name + b"-wal")
+        if log is not None and log.version > version:
+            return False
     return is_unchanged and _may_lock(name or held.name, held.spans, rights)
 
 
 def _may_lock(name: Name, spans: tuple[Span, ...], rights: Rights) -> bool:
-    return name.startswith(rights.read if all(span.mode is Mode.SHARED for span in spans) else rights.write)
+    is_shared = all(span.mode is Mode.SHARED for span in spans)
+    return name.startswith(rights.read if is_shared else rights.write)
 
 
 def _require_room(state: State, user: Name, *, leases: int = 0, spans: int = 0) -> None:
@@ -210,9 +224,10 @@ def _require_free(command: SetLocks, new: Held, state: State, changes: Changes) 
     locks = state.locks
     identity = command.identity
     living = dict(locks.living_claims(identity, state.clock_us))
+    claims = locks.claims.get(identity, {}) if _can_resume(state) else living
     others = [
         (lease, held)
-        for lease, held in (locks.claims.get(identity, {}) if _can_resume(state) else living).items()
+        for lease, held in claims.items()
         if lease != command.lease and (new.is_orphan or not held.is_orphan)
     ]
     changes.charge(_STEPS_PER_SPAN * sum(len(held.spans) for _, held in others))

@@ -74,7 +74,10 @@ def flush(command: Flush, changes: Changes) -> Work[int]:
     last = command.last_version or current
     names: list[Name] = []
     files = changes.scan(b"")
-    while len(names) <= FLUSHED_AT_ONCE and (some := [*islice(files, FLUSHED_AT_ONCE)]):
+    while len(names) <= FLUSHED_AT_ONCE:
+        some = [*islice(files, FLUSHED_AT_ONCE)]
+        if not some:
+            break
         names += [name for name, file in some if file.version <= last]
         yield  # Any number of newer files may come first.
     yield from changes.meter.for_each(names[:FLUSHED_AT_ONCE], changes.delete)

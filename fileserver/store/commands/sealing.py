@@ -57,14 +57,22 @@ def seal(command: Seal, state: State) -> None:
     if holder is None or not sealable_bytes(holder.content):
         return
     twin = holder_of(state, command.twin, command.twin_version) if command.twin_version else None
-    shared = {it.blob.digest: it.blob for it in extents_of(pieces_of(twin.content)[:FEW_PIECES])} if twin else {}
+    shared = {}
+    if twin is not None:
+        extents = extents_of(pieces_of(twin.content)[:FEW_PIECES])
+        shared = {extent.blob.digest: extent.blob for extent in extents}
 
     def blob_for(piece: bytes) -> Extent:
         digest = digest_of(piece)
-        return shared[digest].whole() if digest in shared else state.sealer.seal_medium(piece, digest)
+        if digest in shared:
+            return shared[digest].whole()
+        return state.sealer.seal_medium(piece, digest)
 
-    head_bytes = undo.head_bytes if _has_record(holder) else number_bytes
-    _replace(state, command.name, holder, sealed(holder.content, head_bytes(holder.content), blob_for))
+    if _has_record(holder):
+        head_bytes = undo.head_bytes(holder.content)
+    else:
+        head_bytes = number_bytes(holder.content)
+    _replace(state, command.name, holder, sealed(holder.content, head_bytes, blob_for))
     if isinstance(holder, Row):
         state.kept.sealable.skip((holder.name, holder.id))
     else:
@@ -91,15 +99,20 @@ def unseal(command: Unseal, state: State) -> None:
 
     @cache  # Copied parts can repeat one extent thousands of times.
     def loosened(number: int, start: int, end: int) -> Content | None:
-        (found, low, high), offset = ranges[bisect_right(ranges, ((number, start, BLOB_BYTES_MAX), 0)) - 1]
+        place = bisect_right(ranges, ((number, start, BLOB_BYTES_MAX), 0)) - 1
+        (found, low, high), offset = ranges[place]
         if found != number or not low <= start < end <= high:
             return None
         loose = data[offset + start - low : offset + end - low]
         # No `Seal` would follow for a file with this many pieces.
         return sealed(loose, 0, state.sealer.seal_medium) if len(pieces) > FEW_PIECES else loose
 
-    def replaced(it: Piece) -> Content:
-        return (type(it) is Extent and it.blob.is_medium and loosened(it.blob.id.number, it.start, it.end)) or (it,)
+    def replaced(piece: Piece) -> Content:
+        if type(piece) is Extent and piece.blob.is_medium:
+            loose = loosened(piece.blob.id.number, piece.start, piece.end)
+            if loose:
+                return loose
+        return (piece,)
 
     _replace(state, command.name, holder, join_all(map(replaced, pieces)))
 

@@ -34,22 +34,27 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
     # The permission to write a file includes looking for its bucket, and no put makes a bucket disappear.
     if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
         return None
-    if state.users.by_name or state.table.quotas.by_prefix:
-        if not state.table.has_room(names, writes.sizes):
+    if state.table.quotas.by_prefix and not state.table.has_room(names, writes.sizes):
+        return None
+    if state.users.by_name:
+        if not _are_permitted(state, writes):
             return None
-        if state.users.by_name:
-            if not _are_permitted(state, writes):
-                return None
-            if not credentials:
-                authors = ()
-            elif NOT_SIGNED_IN in credentials:
-                authors = tuple(name if proof else b"" for name, proof in zip(authors, credentials, strict=True))
+        # Record only authenticated names, as `execute` does.
+        if not credentials:
+            authors = ()
+        elif NOT_SIGNED_IN in credentials:
+            authors = tuple(name if proof else b"" for name, proof in zip(authors, credentials, strict=True))
+
     last_version = state.version
     versions = range(last_version + 1, last_version + 1 + len(names))
     if writes.numbers:
-        keys = [*map(client_key, writes.authors, credentials, writes.clients)] if credentials else writes.clients
+        keys = writes.clients
+        if credentials:
+            keys = [*map(client_key, writes.authors, credentials, writes.clients)]
+        # This must be the last check, because it records the results if it succeeds.
         if not state.clients.record_all(keys, writes.numbers, versions, clock_us):
             return None
+
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
     if state.kept.rules.by_prefix:
         yield from state.meter.for_each(_with_rules(state, writes, authors), state.kept.record)
@@ -68,16 +73,26 @@ def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Itera
     for at in state.kept.rules.covered(writes.names):
         name = writes.names[at]
         version = first_version + at
-        old, unused = (written[name], 0) if name in written else (table.get(name), table.unused.get(name, 0))
+        old: File | None
+        if name in written:
+            old = written[name]
+            unused = 0
+        else:
+            old = table.get(name)
+            unused = table.unused.get(name, 0)
         attributes = writes.attributes[at] if writes.attributes else ()
-        new = written[name] = as_file((version, 0, writes.sizes[at], writes.contents[at], attributes, date_us, ()))
+        new = as_file((version, 0, writes.sizes[at], writes.contents[at], attributes, date_us, ()))
+        written[name] = new
         client = authors[at] if authors else b""
-        yield FileChange(name, old, new, version, version, date_us, state.clock_us, client, False, unused)
+        is_append = False  # A keyword argument would allocate a dictionary for each write.
+        yield FileChange(name, old, new, version, version, date_us, state.clock_us, client, is_append, unused)
 
 
 def _may_keep_access(state: State, writes: Writes) -> bool:
     """Return whether a file has an owner or a mode that its write doesn't set. All writes set the same keys."""
-    unset = ACCESS_ATTRIBUTES.difference(dict(writes.attributes[0])) if writes.attributes else ACCESS_ATTRIBUTES
+    unset = ACCESS_ATTRIBUTES
+    if writes.attributes:
+        unset = unset.difference(dict(writes.attributes[0]))
     files = map(as_file, state.table.files.get_all(writes.names, NO_FILE))
     return not unset.isdisjoint([key for file in files for key, _ in file.attributes])
 

@@ -40,7 +40,8 @@ def copy_part(command: commands.CopyPart, changes: Changes) -> int:
     source = changes.read_version(command.name, command.if_version, with_content=False)
     if source is not None:  # A kept version that was made current again is found by its id as well.
         source = source._replace(version=command.if_version)
-    source = source or changes.read(command.name)
+    else:
+        source = changes.read(command.name)
     upload = changes.open_upload(command.target, command.upload)
     file = require_version(source, command.if_version)
     content = changes.read_range(command.name, file, command.start, command.start + command.length)

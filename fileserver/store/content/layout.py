@@ -113,14 +113,18 @@ class Layout(NamedTuple):
         pieces: list[Piece] = []
         for kind, group in groupby(pieces_of(joined) if joined else (), type):
             run = tuple(group)
-            pieces += seal(loaded_pieces(run)) if kind is bytes and size_of(run) > PIECE_BYTES else run
+            if kind is bytes and size_of(run) > PIECE_BYTES:
+                pieces += seal(loaded_pieces(run))
+            else:
+                pieces += run
         return self.with_pieces(first, last, tuple(pieces))
 
     def appended(self, content: Content, seal: Callable[[Content], Content]) -> Layout:
         """Add content, and seal the result. Without enclosed bytes, only the last two pieces can affect that."""
         count = len(self.pieces)
         first = 0 if self.enclosed_bytes else max(count - 2, 0)
-        return self.with_pieces(first, count, pieces_of(seal(join_contents(self.pieces[first:], content))))
+        tail = seal(join_contents(self.pieces[first:], content))
+        return self.with_pieces(first, count, pieces_of(tail))
 
     def with_pieces(self, first: int, last: int, new: Rope) -> Layout:
         """Replace a range of pieces, by equally many bytes unless they are the last."""
@@ -137,9 +141,12 @@ class Layout(NamedTuple):
                 used[extent.blob.id] = used.get(extent.blob.id, 0) + extent.end - extent.start
             for blob_id, length in used.items():
                 before = partly_used.pop(blob_id, 0)
-                if after := before + sign * length:
+                after = before + sign * length
+                if before:
+                    spare_bytes -= blob_id.size - before
+                if after:
                     partly_used[blob_id] = after
-                spare_bytes += blob_id.size * (bool(after) - bool(before)) - sign * length
+                    spare_bytes += blob_id.size - after
         loose_bytes = self.loose_bytes + _loose_bytes(new) - _loose_bytes(old)
         return Layout(content_of(pieces), starts, partly_used, spare_bytes, loose_bytes)
 

@@ -26,13 +26,15 @@ NUMBER: Final = re.compile(rb"([+-]?[0-9]{1,20}) *")
 def number_bytes(content: Content) -> int:
     """Return the length of a file's head: the number that ``incr`` would find, now or after a truncation."""
     first = pieces_of(content)[0]
-    return match.end() if type(first) is bytes and (match := NUMBER.match(first)) else 0
+    match = NUMBER.match(first) if type(first) is bytes else None
+    return match.end() if match else 0
 
 
 def sealable_bytes(content: Content) -> int:
     """Return the size of the pieces that are worth sealing. Fragmented content is left to compaction."""
     if type(content) is bytes:
-        return size if (size := len(content)) > LOOSE_BYTES_MAX else 0
+        size = len(content)
+        return size if size > LOOSE_BYTES_MAX else 0
     if len(content) > FEW_PIECES:
         return 0
     return sum([len(it) for it in content if type(it) is bytes and len(it) > LOOSE_BYTES_MAX])
@@ -79,10 +81,14 @@ def is_equal(left: Content, right: Content) -> bool:
         one = ours.pop()
         other = theirs.pop()
         size = min(len(one), len(other))
-        if one[-size:] != other[-size:] and not b"" != digest_of(one[-size:]) == digest_of(other[-size:]):
-            return False
-        ours += filter(None, [one[:-size]])
-        theirs += filter(None, [other[:-size]])
+        if one[-size:] != other[-size:]:
+            digest = digest_of(one[-size:])
+            if not digest or digest != digest_of(other[-size:]):
+                return False
+        if len(one) > size:
+            ours.append(one[:-size])
+        if len(other) > size:
+            theirs.append(other[:-size])
     return True
 
 

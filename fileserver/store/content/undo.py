@@ -20,7 +20,7 @@ Range: TypeAlias = tuple[int, int]
 _COUNT: Final = Struct("<I")
 _RANGE: Final = Struct("<QQ")
 _Found: TypeAlias = tuple[int, list[Range]]
-"""Ranges of a version, after how much later they begin in the content that has them."""
+"""A shift and some ranges of a version. Adding the shift gives their offsets in the content that holds them."""
 _BEYOND_ALL: Final = 1 << 64
 _PIECES_PER_RANGE: Final = 8
 _STEPS_PER_RECORD: Final = 6
@@ -100,7 +100,9 @@ def rebuilt(start: int, end: int, records: Iterable[Content], latest: Content, m
             if not place % 2 or bounds[place] < high:
                 found.append((at - low, _cover(bounds, low, high)))
             at += high - low
-        steps += _STEPS_PER_RANGE * len(head) // _RANGE.size + (_take(record, found, parts) if found else 0)
+        steps += _STEPS_PER_RANGE * len(head) // _RANGE.size
+        if found:
+            steps += _take(record, found, parts)
         if len(bounds) == 2:
             break
     else:
@@ -128,7 +130,11 @@ def _take(source: Content, found: list[_Found], parts: dict[int, Content]) -> in
 
 
 def _cover(bounds: list[int], start: int, end: int) -> list[Range]:
-    """Add a range to the starts and ends of others, and return the parts of it that are new."""
+    """Add a range to ``bounds``, and return the parts of it that weren't covered before.
+
+    ``bounds`` alternates between the starts and ends of disjoint ranges, in ascending order. So an offset is covered
+    if bisecting for it gives an odd index.
+    """
     if start >= end:
         return []
     first = bisect_left(bounds, start)

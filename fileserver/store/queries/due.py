@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -40,7 +40,7 @@ def _by_outermost(bucket: Name, rules: Iterable[LifecycleRule]) -> dict[Name, li
     """Group rules by prefixes of names, none of which begins with another."""
     groups: dict[Name, list[LifecycleRule]] = {}
     outer = None
-    for prefix, rule in sorted((bucket + name_of(stem_of(it.prefix.encode())), it) for it in rules):
+    for prefix, rule in sorted((bucket + name_of(stem_of(each.prefix.encode())), each) for each in rules):
         if outer is None or not prefix.startswith(outer):
             outer = prefix
         groups.setdefault(outer, []).append(rule)
@@ -51,7 +51,15 @@ def abort_date_us(state: State, upload: MultipartUpload) -> int | None:
     """Return when a lifecycle rule aborts an upload; None if no rule does."""
     began_us = state.dates.at_latest_us(upload.began_us)
     abort = first_abort(state.kept.rules.lifecycle_of(upload.name), key_of(upload.name), began_us)
-    return None if abort is None else abort[0]
+    return None if abort is None else abort.date_us
+
+
+class _Seen(NamedTuple):
+    """The counters that reveal what has changed since a search began."""
+
+    rules_revision: int
+    version: int
+    removed_rows: int
 
 
 @attrs.define
@@ -66,8 +74,8 @@ class Due:
     _next_date_us: int = attrs.field(default=0, init=False)
     _restless: set[Name] = attrs.field(factory=set, init=False)
     """The prefixes in which any write or removal can make something due."""
-    _seen: tuple[int, int, int] = attrs.field(default=(-1, 0, 0), init=False)
-    """The rules' revision, the store's version and its count of removed rows when the last search began."""
+    _seen: _Seen | None = attrs.field(default=None, init=False)
+    """None before the first search."""
 
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
@@ -76,7 +84,7 @@ class Due:
         created_us = max(file.modified_us or self._state.first_date_us, file.renamed_us)
         created_us = max(self._state.dates.at_latest_us(created_us), self._restored_us(name))
         expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), key_of(name), file.size, created_us)
-        return expiry is not None and expiry[0] <= self.date_us
+        return expiry is not None and expiry.date_us <= self.date_us
 
     def is_abandoned(self, upload: MultipartUpload) -> bool:
         """Return whether a lifecycle rule aborts an upload."""
@@ -109,12 +117,20 @@ class Due:
         rules = [rule for rule in self._state.kept.rules.lifecycle_of(row.name) if rule.covers(key, size)]
         restored_us = self._restored_us(row.name)
         if row.until:
-            rules = [it for it in rules if not restored_us or restored_us + it.noncurrent_days * DAY_US <= self.date_us]
-            old = [it.newer_versions for it in rules if self._is_older(row, it.noncurrent_days * DAY_US, bucket)]
-            if any(old):
+            if restored_us:
+                rules = [rule for rule in rules if restored_us + rule.noncurrent_days * DAY_US <= self.date_us]
+            due_rules = [rule for rule in rules if self._is_older(row, rule.noncurrent_days * DAY_US, bucket)]
+            if not due_rules:
+                return False
+            retained_counts = [rule.newer_versions for rule in due_rules]
+            if any(retained_counts):
                 self._restless.add(bucket)
-            return bool(old) and (not min(old) or self._newer(row) >= min(old))
-        return bool(is_first and row.flags & TOMBSTONE) and any(
+            retained = min(retained_counts)
+            return retained == 0 or self._newer(row) >= retained
+        is_lone_tombstone = is_first and row.flags & TOMBSTONE
+        if not is_lone_tombstone:
+            return False
+        return any(
             rule.expires_markers or (rule.days and rule.expiry_us(max(row.since_us, restored_us)) <= self.date_us)
             for rule in rules
         )
@@ -140,14 +156,17 @@ class Due:
         """Divide findings into entries of the log. Rows share a command, since a proposal costs more than a removal."""
         lines: list[bytes] = []
         others: list[RemoveDue] = []
-        for it in found:
-            file = self._state.table.get(it.name)
-            if it.version and (file is None or file.version != it.version) and self._state.cluster_version >= VERSION_5:
-                lines.append(b"%b %d\n" % (it.name, it.version))
+        for finding in found:
+            file = self._state.table.get(finding.name)
+            is_row = finding.version and (file is None or file.version != finding.version)
+            if is_row and self._state.cluster_version >= VERSION_5:
+                lines.append(b"%b %d\n" % (finding.name, finding.version))
             else:
-                others.append(it)
+                others.append(finding)
             # A command that dissolves a rule removes hundreds of rows, so it ends its entry.
-            if len(lines) + len(others) == REMOVED_AT_ONCE or not (it.version or it.upload) or it is found[-1]:
+            dissolves_rule = not finding.version and not finding.upload
+            is_full = len(lines) + len(others) == REMOVED_AT_ONCE
+            if is_full or dissolves_rule or finding is found[-1]:
                 yield [RemoveDueVersions(b"".join(lines)), *others] if lines else others
                 lines = []
                 others = []
@@ -158,13 +177,16 @@ class Due:
         """Search wherever something can have become due since the last search, which must have been completed."""
         rules = self._state.kept.rules
         seen = self._seen
-        self._seen = rules.revision, self._state.version, self._state.kept.removed
-        if seen[0] != rules.revision or self.date_us >= self._next_date_us:
+        self._seen = _Seen(rules.revision, self._state.version, self._state.kept.removed)
+        rules_changed = seen is None or seen.rules_revision != rules.revision
+        if rules_changed or self.date_us >= self._next_date_us:
             self._rests_us = dict.fromkeys((*rules.by_prefix, *rules.lifecycles), 0)
             self._restless = set()
             self._next_date_us = midnight_after(self.date_us + 1, 0)
         prefixes = [prefix for prefix, until_us in self._rests_us.items() if until_us <= self.clock_us]
-        for prefix in dict.fromkeys((*prefixes, *(sorted(self._restless) if seen != self._seen else ()))):
+        if seen != self._seen:
+            prefixes += sorted(self._restless)
+        for prefix in dict.fromkeys(prefixes):
             self._rests_us[prefix] = self.clock_us + REST_US_MAX
             if rule := rules.by_prefix.get(prefix):
                 yield from self._beyond_limits(rule)
@@ -183,7 +205,8 @@ class Due:
 
     def _past_lifecycle(self, bucket: Name, rules: Sequence[LifecycleRule]) -> Iterator[RemoveDue | None]:
         """Visit each file, row and upload once, however many rules cover it."""
-        self._next_date_us = min((self._next_date_us, *(it.date_us for it in rules if it.date_us > self.date_us)))
+        future_dates = [rule.date_us for rule in rules if rule.date_us > self.date_us]
+        self._next_date_us = min([self._next_date_us, *future_dates])
         if any(0 < it.date_us <= self.date_us for it in rules):
             self._restless.add(bucket)
         for prefix in _by_outermost(bucket, (it for it in rules if it.days or 0 < it.date_us <= self.date_us)):
@@ -212,7 +235,8 @@ class Due:
                 return
             for name, file in files:
                 yield RemoveDue(name, file.version) if self.has_expired(name, file) else None
-            start = files[-1][0] + b"\0"
+            last_name, _ = files[-1]
+            start = last_name + b"\0"
 
     def _rows(self, prefix: Name, *, is_ordered: bool) -> Iterator[RemoveDue | None]:
         """``is_ordered`` says that the older rows of a name are due first, so that the others needn't be looked at."""

@@ -31,22 +31,27 @@ _FILES_AT_ONCE: Final = 50
 
 def _version_of(row: Row, current: File | None = None) -> Version:
     """Describe a row. ``current`` is the file if the row is current."""
-    kind = VersionKind.CURRENT
-    file = current
-    if file is None:
+    if current is not None:
+        kind = VersionKind.CURRENT
+        file = current
+    elif row.flags & KEPT:
         kind = VersionKind.KEPT
         file = row.file()
-        if not row.flags & KEPT:
-            kind = VersionKind.TOMBSTONE
-            file = file._replace(modified_us=row.since_us)
-    dates = row.until_us, 0, row.since_us if row.since_us > file.modified_us else 0
-    return Version(row.name, kind, file, row.id, row.client, bool(row.flags & NULL), not row.until, *dates)
+    else:
+        kind = VersionKind.TOMBSTONE
+        file = row.file()._replace(modified_us=row.since_us)
+    since_us = row.since_us if row.since_us > file.modified_us else 0
+    is_null = bool(row.flags & NULL)
+    is_latest = not row.until
+    return Version(row.name, kind, file, row.id, row.client, is_null, is_latest, row.until_us, since_us=since_us)
 
 
 def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -> Iterator[Version]:
     """Yield the current version, the kept ones and the tombstones up to an id, newest first."""
-    if current is not None and (row := index.row_of(name, current)).id <= last:
-        yield _version_of(row, current)
+    if current is not None:
+        row = index.row_of(name, current)
+        if row.id <= last:
+            yield _version_of(row, current)
     yield from map(_version_of, index.rows_of(name, last=last, mask=PAST, reverse=True))
 
 
@@ -59,9 +64,12 @@ def find_version(state: State, name: Name, wanted: int) -> Version | None:
         if wanted in (LATEST_ID, own.id, own.version) or (wanted == NULL_ID and own.flags & NULL):
             return _version_of(own, current)
     if wanted == LATEST_ID:
-        row = last if (last := index.last_of(name)) is not None and not last.until else None
+        last = index.last_of(name)
+        row = last if last is not None and not last.until else None
+    elif wanted == NULL_ID:
+        row = index.next_of(name, mask=NULL)
     else:
-        row = index.next_of(name, mask=NULL) if wanted == NULL_ID else state.kept.find(name, wanted)
+        row = state.kept.find(name, wanted)
     return None if row is None or row.flags & CURRENT else _version_of(row)
 
 
@@ -79,7 +87,8 @@ def readable_versions(state: State, name: Name, before: int) -> Iterator[Version
         elif found[0].kind is VersionKind.RECENT_DELETION:
             deletion = found[0]  # A deletion is of no use unless an older version can be read.
         else:
-            yield from filter(None, [deletion])
+            if deletion is not None:
+                yield deletion
             deletion = None
             yield found[0]._replace(client=found[0].client or found[-1].client)  # The file may be older than its rule.
 
@@ -95,8 +104,10 @@ def _recent_versions(history: History, purges: Purges, name: Name, before: int) 
 
     def recent(version: int, replacing: int, client: bytes = b"", clock_us: int = 0) -> Version | None:
         found = history.file(version) or history.replaced_file(name, version, range(replacing, replacing + 1))
-        file = found and history.replaced.with_details(File(version, 0, found.size, b""), replacing)
-        return file and Version(name, VersionKind.RECENT, file, version, client, clock_us=clock_us)
+        if found is None:
+            return None
+        file = history.replaced.with_details(File(version, 0, found.size, b""), replacing)
+        return Version(name, VersionKind.RECENT, file, version, client, clock_us=clock_us)
 
     oldest = 0  # The oldest change so far that has its content.
     wanted = name_range(name)
@@ -112,7 +123,8 @@ def _recent_versions(history: History, purges: Purges, name: Name, before: int) 
             is_transient = 0 < oldest <= history.transactions.end_of(version)
             replacing = oldest
             event = history.change(version)
-            oldest = version if version >= history.first_with_content else oldest
+            if version >= history.first_with_content:
+                oldest = version
             if is_transient or is_purged(version):
                 yield version, None
             elif event.kind in (EventKind.DELETE, EventKind.EXPIRE):
@@ -138,15 +150,16 @@ def all_versions(
         files = chain.from_iterable(iter(partial(read, _FILES_AT_ONCE), []))
         with_rows = merge(*(_entries(index, prefix, path_of(start), parent) for prefix in prefixes), key=_path)
         for name, group in groupby(merge(files, with_rows, key=_path), itemgetter(0)):
-            current = next(group)[1]
+            _, current = next(group)  # The merge is stable, so the file comes before the entry for its rows.
             if current is FOLDER:
                 yield Version(name, VersionKind.FOLDER, FOLDER, 0)
             elif not query.only_deleted:
                 last = query.before - 1 if name == start else state.version
-                yield from chain(_versions_of(index, name, current, last), [None])
+                yield from _versions_of(index, name, current, last)
+                yield None
             else:
                 newest = None if current else next(index.rows_of(name, mask=KEPT, reverse=True), None)
-                yield newest and _version_of(newest)
+                yield None if newest is None else _version_of(newest)
 
 
 def _path(entry: tuple[Name, File | None]) -> bytes:
@@ -161,6 +174,8 @@ def _entries(index: RowIndex, prefix: Name, start: bytes, parent: Name | None) -
             if not name.startswith(prefix):
                 continue
             folder = b"" if parent is None else folder_of(name, parent)
-            yield (folder, FOLDER) if folder else (name, None)
             if folder:
+                yield folder, FOLDER
                 names = index.names_between(after_entry(folder, is_folder=True), high)
+            else:
+                yield name, None

@@ -52,7 +52,9 @@ class Past:
         """Return an error if the cluster has never been at a version. Such a number may be meant as a date."""
         if at > self._state.version:
             return Invalid(Reason.FUTURE_VERSION, (self._state.version,))
-        return Invalid(Reason.SKIPPED_VERSION, (at,)) if self._state.kept.rules.is_skipped(at) else None
+        if self._state.kept.rules.is_skipped(at):
+            return Invalid(Reason.SKIPPED_VERSION, (at,))
+        return None
 
     def gaps(self, names: Iterable[Name], *, is_prefix: bool = True) -> list[Gap] | None:
         """Return when any of these files or prefixes isn't known; None if one has no rule."""
@@ -86,10 +88,9 @@ class Past:
 
     def unknown_files(self, prefixes: Iterable[Name], at: int) -> Iterator[Unknown | None]:
         """Search in steps for the files with these prefixes that aren't known at a version. The result comes last."""
-        names, affected = (
-            {name for name, (start, end) in gaps if start.version <= at < end.version}
-            for gaps in self.all_gaps(prefixes)
-        )
+        named, nameless = self.all_gaps(prefixes)
+        names = {name for name, (start, end) in named if start.version <= at < end.version}
+        affected = {prefix for prefix, (start, end) in nameless if start.version <= at < end.version}
         outermost: list[Name] = []
         for prefix in sorted(affected):
             if not outermost or not prefix.startswith(outermost[-1]):
@@ -132,9 +133,12 @@ class Past:
         row = index.last_of(name, at)
         if row is not None and at < row.until:
             return row
-        while (later := index.next_of(name, at + 1 if row is None else row.id + 1)) and later.since <= at:
+        while True:
+            after = at if row is None else row.id
+            later = index.next_of(name, after + 1)
+            if later is None or later.since > at:
+                return row
             row = later
-        return row
 
     def page(
         self, prefixes: tuple[Name, ...], start: bytes, at: int, count: int, parent: Name | None
@@ -181,7 +185,8 @@ class Past:
         for name in names:
             yield name
             some = [*islice(names, _SKIPPED_AT_ONCE)]
-            yield from compress(some, map(at.__ge__, map(_version_in, map(table.files.__getitem__, some))))
+            versions = map(_version_in, map(table.files.__getitem__, some))
+            yield from compress(some, map(at.__ge__, versions))  # Skips newer files without a Python loop.
 
     def differences(self, prefix: Name, at: int, names_max: int) -> Work[list[tuple[Name, File | None]] | None]:
         """Return the files that differ from what they were at a version, as they were then; check `unknown` first.
@@ -201,7 +206,8 @@ class Past:
         def compare(name: Name) -> None:
             meter.check_budget()
             meter.charge(_STEPS_PER_NAME)
-            if not is_same(file := self._known_file(name, at), self._state.table.get(name)):
+            file = self._known_file(name, at)
+            if not is_same(file, self._state.table.get(name)):
                 files.append((name, file))
 
         yield from meter.for_each(names, compare)

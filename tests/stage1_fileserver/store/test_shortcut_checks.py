@@ -20,7 +20,7 @@ SOURCES = [path.read_text() for path in Path(store.__file__).parent.rglob("*.py"
 NAMESAKES = {*dir(list), "set", "replace", "merged"}
 """Calls that would be mistaken for functions of other commands."""
 LEAVE_THE_SHORTCUT = [
-    "once is not None and (known := state.clients.known_result(client, once.number, state.clock_us)) is not None",
+    "known is not None",
     "self._state.unfinished_import is not None",
     "not name.startswith(prefixes)",
     "not self.rights.readable(prefix)",
