@@ -9,8 +9,17 @@ import pytest
 from fileserver.model.answers import Details
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, Origin, is_changed_since
+from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.queries import Read
-from fileserver.protocol.details import JSON_BYTES_MAX, date_of, encode_entry, format_date, parse_entry
+from fileserver.protocol.details import (
+    JSON_BYTES_MAX,
+    date_of,
+    encode_entry,
+    encode_version,
+    format_date,
+    parse_entry,
+    parse_version,
+)
 from fileserver.protocol.parser import RequestParser
 from tests.stage1_fileserver.protocol.test_parser import parse, whys
 
@@ -103,3 +112,13 @@ def test_a_date_and_its_text_agree():
     for date_us in (1, 1_790_000_000_000_000, 1_790_000_000_123_456, 2**63):
         assert date_of(date_us).isoformat(timespec="microseconds").replace("+00:00", "Z") == format_date(date_us)
     assert date_of(0) is format_date(0) is None
+
+
+def test_the_current_version_survives_a_round_trip() -> None:
+    version = Version(b"a", VersionKind.CURRENT, File(3, 0, 0, b""), 3, is_latest=True)
+    assert parse_version(encode_version(version, 0)) == version
+
+
+def test_an_age_of_zero_is_not_taken_for_an_unknown_age() -> None:
+    version = Version(b"a", VersionKind.RECENT, File(3, 0, 0, b""), 3, clock_us=5)
+    assert parse_version(encode_version(version, 5)) == version._replace(clock_us=-1)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from fileserver.model import commands, queries
 from fileserver.model.admin import AdminRequest
-from fileserver.model.commands import Cas, Check, Delete, Proposal, RequestId, Write
+from fileserver.model.commands import Cas, Check, Delete, ImportFile, Proposal, RequestId, Write
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import (
     DATE_US_MAX,
@@ -18,6 +18,7 @@ from fileserver.model.files import (
     MAX_EXPTIME_SECONDS,
     MAX_FILE_BYTES_DEFAULT,
     VERSION_MAX,
+    fold_origin,
     with_flags,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly
@@ -201,3 +202,9 @@ def test_a_put_that_arrives_alone_begins_at_once() -> None:
     assert RequestParser().lone_request(data) == put
     assert [RequestParser().lone_request(each) for each in (data[:-1], data + b"r", data[:20])] == [None] * 3
     assert RequestParser(max_file_bytes=0).lone_request(data) is None
+
+
+def test_an_import_sends_the_origin_after_the_date() -> None:
+    command = ImportFile(b"a", b"", 9, attributes=fold_origin((), (3, 4)), modified_us=5)
+    encoded = b"".join(encode_request(Proposal((command,))))
+    assert encoded.startswith(b"attributes 2 5 3,4\r\n")

@@ -7,7 +7,7 @@ import pytest
 from fileserver.model import answers, errors
 from fileserver.model.answers import Answer, Contents, DumpHead, EventPage, FilePage
 from fileserver.model.blobs import Location
-from fileserver.model.commands import Aborted, Delete, Proposal, Result
+from fileserver.model.commands import Aborted, Delete, Proposal, Result, Write
 from fileserver.model.errors import Reason
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File, with_flags
@@ -195,3 +195,7 @@ def test_help_explains_every_command_at_80_columns() -> None:
     for usage in [*(syntax.usage for syntax in GRAMMAR.values() if syntax.summary), "once <client> <number> <change>"]:
         assert any(line.startswith(f"{usage}  ") for line in lines), usage
     assert max(map(len, lines)) < 80
+
+
+def test_a_run_of_one_write_gets_one_reply() -> None:
+    assert encode_results(range(7, 8), [Proposal((Write(b"a", b""),))]) == b"OK 7\r\n"

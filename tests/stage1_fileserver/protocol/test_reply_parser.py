@@ -27,6 +27,7 @@ from fileserver.model.files import (
     MICROSECONDS,
     VERSION_MAX,
     File,
+    flags_of,
     with_flags,
 )
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
@@ -374,3 +375,9 @@ def test_an_amendment_survives_the_round_trip() -> None:
     page, parser = EventPage([], 0, (), [Amendment(7, 3, 5_000_000, b"a")]), ReplyParser()
     parser.feed(b"".join(encode_events(page, with_content=False)))
     assert parser.next_item() == page
+
+
+def test_an_excerpt_can_carry_memcached_flags() -> None:
+    parser = ReplyParser()
+    parser.feed(b"CONTENTS 1 1 0 5 =7 @2 {}\r\nx\r\n")
+    assert flags_of(parser.next_item().file.attributes) == 7

@@ -20,6 +20,7 @@ from fileserver.model.commands import (
     Extend,
     Flush,
     Proposal,
+    RemoveUser,
     RequestId,
     SetQuota,
     Staged,
@@ -301,3 +302,10 @@ def test_damaged_batches_are_refused_or_safe_to_apply(version: int, inserted: by
     except BadBatch:
         return
     assert len(new_store().apply(0, 1, BytesIO(payload))) == len(proposals)
+
+
+@pytest.mark.parametrize(("cluster_version", "logged"), [(4, ""), (5, "127.0.0.1")])
+def test_the_address_of_an_admin_is_logged_since_version_5(cluster_version: int, logged: str) -> None:
+    payload = encode(Proposal((RemoveUser(b"anna"),), address="127.0.0.1"), cluster_version=cluster_version)
+    (proposal,) = decoded(payload, cluster_version)
+    assert proposal.address == logged

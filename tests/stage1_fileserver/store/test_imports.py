@@ -18,7 +18,7 @@ from fileserver.model.errors import (
     Reason,
     WrongVersion,
 )
-from fileserver.model.files import File, with_flags
+from fileserver.model.files import File, flags_of, with_flags
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author, hash_token
 from fileserver.store.store import Store
@@ -212,3 +212,9 @@ def test_many_users(store: Store) -> None:
     assert len(store.users.by_name) == 10_001
     operator = Author(b"", BY_SERVER)
     assert run(store, by(operator, end_import(BACKUP, 1))) == [STAGING_LOST]
+
+
+def test_importing_a_file_again_updates_its_attributes() -> None:
+    store = new_store()
+    run(store, begin_import(b"b", 1), import_file(b"a", 1, flags=1), import_file(b"a", 1, flags=2))
+    assert flags_of(store.lookup(b"a").attributes) == 2

@@ -861,3 +861,28 @@ def test_the_past_is_exact_or_unknown(seed, monkeypatch):
     for row in store.kept.index.all_rows():
         if (file := Past(store).version(row.name, row.version)) and 0 < row.since < (row.until or VERSION_MAX):
             assert joined(file.content) == states[row.version][row.name]
+
+
+def test_a_snapshot_preserves_the_author_of_each_version(store: Store) -> None:
+    run(store, *(by(Author(name), write(b"s/a", name)) for name in (b"anna", b"ben")))
+    again = restored(store.snapshot())
+    assert find_version(again, b"s/a", 2).client == b"anna"
+    assert find_version(again, b"s/a", 3).client == b"ben"
+
+
+def test_a_later_page_of_versions_omits_the_current_one(store: Store) -> None:
+    run(store, write(b"s/a", b"two"))
+    assert [each.id for each in readable_versions(store, b"s/a", 2) if each] == [1]
+
+
+def test_a_skipped_version_never_existed(store: Store) -> None:
+    store.skip_versions()
+    assert Past(store).nonexistent(1) is None
+    assert Past(store).nonexistent(2) == Invalid(Reason.SKIPPED_VERSION, (2,))
+
+
+def test_a_restore_restarts_the_days_of_noncurrent_versions(store: Store) -> None:
+    run(store, write(b"s/a", b"two"), lifecycle(LifecycleRule("old", noncurrent_days=1)))
+    store.restored_us[b"s/"] = TODAY_US
+    assert not any(Due(store, 5 * DAY_US, TODAY_US + DAY_US - 1).commands())
+    assert RemoveDue(b"s/a", 1) in Due(store, 5 * DAY_US, TODAY_US + DAY_US).commands()

@@ -25,7 +25,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import FEW_PIECES, extents_of, is_loose
 from fileserver.model.errors import OVER_QUOTA
 from fileserver.store.commands.sealing import holder_of, pack_ranges
-from fileserver.store.content.medium import cut_extents
+from fileserver.store.content.medium import cut_extents, is_equal
 from fileserver.store.formats.snapshot_chunks import PLAIN, SMALL_ROPES, BadSnapshot
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
@@ -285,3 +285,11 @@ def test_small_content_is_counted_before_an_upgrade_too(cluster_version) -> None
     store = new_store(cluster_version=cluster_version)
     run(store, write(b"medium", bytes(5_000)), write(b"large", bytes(200_000)))
     assert store.table.small_bytes == 5_000
+
+
+def test_loose_content_equals_its_sealed_form_in_both_directions() -> None:
+    tail = picture(1)
+    with_head = (b"12 ", new_store().sealer.seal_medium(tail))
+    assert is_equal(b"12 " + tail, with_head)
+    assert is_equal(with_head, b"12 " + tail)
+    assert not is_equal(b"13 " + tail, with_head)

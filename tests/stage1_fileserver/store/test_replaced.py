@@ -206,3 +206,13 @@ def test_what_one_run_has_replaced_may_need_several_chunks() -> None:
     assert max(map(len, store.snapshot())) < 1.1 * PIECE_BYTES
     again = reloaded(store)
     assert [read(again, name, version) for version, name in enumerate(names, 1)] == [it.ljust(4000) for it in names]
+
+
+def test_an_idle_store_asks_to_be_woken_to_trim_a_large_deletion() -> None:
+    store = new_store(History(20_000))
+    run(store, *(write(b"d/%d" % number, bytes(10_000)) for number in range(20)))
+    run(store, delete_all(b"d/"))
+    deadline_us = store.next_deadline_us()
+    assert deadline_us is not None
+    store.advance(deadline_us)
+    assert store.next_deadline_us() is None
