@@ -15,7 +15,7 @@ async def require_upgraded(session: AnySession) -> None:
     if before.cluster_version >= PREVIOUS_VERSION:
         return
     # A server that has just started reports an outdated version. A read waits until it has caught up.
-    await session.call(ListFiles(b"", b"", 1))
+    await session.call(ListFiles(b"", limit=1))
     status = status_in(await session.call(GetStatus()))
     if status.cluster_version >= PREVIOUS_VERSION:
         return
