@@ -38,10 +38,10 @@ class Call:
     reply: Reply
     retries: Retries
 
-    def __init__(self, request: Request, needs_leader: bool = True, is_urgent: bool = False) -> None:
+    def __init__(self, request: Request, *, needs_leader: bool = True, is_urgent: bool = False) -> None:
         self.request = request
         self.breaks: int | None = None
-        """If set, the request has versions from when the session had this count, and fails once it has another."""
+        """The value of `Servers.breaks` for which the request's versions are valid. With another, it isn't sent."""
         self.needs_leader = needs_leader
         self.is_urgent = is_urgent
         """Whether the request may be pipelined only with other urgent requests, and never beyond its timeout."""

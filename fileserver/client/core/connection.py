@@ -86,7 +86,8 @@ class Connection:
 
     def is_usable(self) -> bool:
         """Return whether another request can be sent. It can't if the server has closed the connection meanwhile."""
-        return self.is_ours and self.stream.parser.is_idle and self.stream.channel.is_quiet()
+        is_ours = self._process_id == self._driver.process_id()  # The property would cost each request a call.
+        return is_ours and self.stream.parser.is_idle and self.stream.channel.is_quiet()
 
     def close(self) -> None:
         """Close the connection."""
@@ -96,7 +97,9 @@ class Connection:
         """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
         now = self.now()
         is_transfer = call.is_long or (call.keeps_connection and type(call.request) is not Locate)
-        return is_transfer or now >= self._last_reply_at + RECENT_SECONDS or now >= self._checked_at + STATUS_SECONDS
+        was_idle = now >= self._last_reply_at + RECENT_SECONDS
+        is_status_old = now >= self._checked_at + STATUS_SECONDS
+        return is_transfer or was_idle or is_status_old
 
     async def check(self, until: float, *, needs_leader: bool = True) -> None:
         """Ask whether the server can execute requests. Raises AttemptError if it can't, or doesn't reply in time.
@@ -113,9 +116,9 @@ class Connection:
             raise NotAServerError(f"{self.server}: {error}") from error
         except ClientError as error:
             raise NotAServerError(f"{self.server} isn't the client port of a server: {error}") from error
-        if status.json.get("leader", 0) is None:
+        if lacks_leader(status):
             why = "no leader is known: is a majority of the servers running?"
-        elif status.json.get("cluster_id", 0) is None:  # Without the id, the client couldn't follow a redirect later.
+        elif cluster_in(status) is None:  # Without the id, the client couldn't follow a redirect later.
             why = "the server is still catching up with its cluster"
         else:
             self._checked_at = self.now()
@@ -126,9 +129,11 @@ class Connection:
     def lack_of_space(self, call: Call) -> OutOfSpaceError | None:
         """Return why the server would refuse a change, as far as the last `check` has shown."""
         if self.status.read_only and any(DECLARATIONS[type(each)].needs_disk for each in call.changes):
-            reason, why = Reason.DISK_FULL, "disks are full; make room, and try again"
+            reason = Reason.DISK_FULL
+            why = "disks are full; make room, and try again"
         elif self.status.memory_full and any(DECLARATIONS[type(each)].needs_memory for each in call.changes):
-            reason, why = Reason.MEMORY_FULL, "memory is nearly full: delete files, or add memory"
+            reason = Reason.MEMORY_FULL
+            why = "memory is nearly full: delete files, or add memory"
         else:
             return None
         failure = OutOfSpaceError(f"{self.server}: not applied: {why}")
@@ -152,7 +157,7 @@ class Connection:
         self.is_reusable = False
         self.stream.flow_seconds = self.reply_seconds = 0.0
         pieces: list[bytes] = []
-        sent: list[tuple[Call, int]] = []
+        sent: list[tuple[Call, int]] = []  # Each call, with the number of replies that it gets.
         for call in calls:
             try:
                 sent.append((call, self.encode(call, len(sent), pieces)))
@@ -164,7 +169,8 @@ class Connection:
         except NoReplyError as error:
             if len(sent) > 1:  # Some may have arrived.
                 return self._fail([call for call, _ in sent], error)
-            sent[0][0].error = await self.why_not_sent(error, sent[0][1])
+            call, replies = sent[0]
+            call.error = await self.why_not_sent(error, replies)
             return None
         is_reusable = True
         for index, (call, replies) in enumerate(sent):
@@ -175,8 +181,8 @@ class Connection:
                         call.reply = reply
                     elif call.error is None:
                         call.error = error_reply = exception_for(reply, self.server)
-                        if isinstance(error_reply, AttemptError):
-                            error_reply.maybe_applied &= call.is_change
+                        if isinstance(error_reply, AttemptError) and not call.is_change:
+                            error_reply.maybe_applied = False
                         if not isinstance(error_reply, _KEEPING_CONNECTION):
                             is_reusable = False
                             if index + 1 == len(sent):  # Nobody needs the other replies.
@@ -198,11 +204,14 @@ class Connection:
         if call.needs_identity and request.once is None:
             request.once = self._request_ids.next(position)
         replies = 2 + len(request.commands) if request.is_transaction else 1
+        encoded: list[bytes] | None = None
         if streamed_bytes is not None:
             encoded = [encode_line(request, streamed_bytes)]
-        elif request.is_transaction and (write := small_put_in(request)) and (put := encode_put(write, request.once)):
-            encoded, replies = put, 1
-        else:
+        elif request.is_transaction and (write := small_put_in(request)):
+            encoded = encode_put(write, request.once)
+            if encoded:  # One request stands for the whole transaction.
+                replies = 1
+        if not encoded:
             encoded = encode(request)
         if request.author is not None and request.author.name != self._author:
             pieces += self.introduction(request.author.name)
@@ -240,11 +249,15 @@ class Connection:
         return broken
 
     def _fail(self, calls: Sequence[Call], error: Exception) -> None:
-        """Give an error to requests that were sent, unless they have one."""
+        """Fail the requests that were sent and have no error yet.
+
+        The server may have applied any change among them, unless its content exceeds the server's size limit.
+        """
         file_bytes_max = self.status.max_file_bytes or math.inf
         for call in calls:
             if call.error is None:
-                call.error = own = error if len(calls) == 1 else copy(error)
+                own = error if len(calls) == 1 else copy(error)
+                call.error = own
                 own.__cause__ = error.__cause__
                 if isinstance(own, AttemptError) and not isinstance(own, NotAServerError):
                     own.maybe_applied = call.is_change and call.file_bytes <= file_bytes_max
@@ -277,10 +290,12 @@ class Connection:
 
         Unless this is a transfer, the request must have arrived: otherwise only this connection may be broken.
         """
-        led_at, stream = asked_at, self.stream
-        while self.now() < asked_at + reply_seconds and (
-            self.now() < asked_at + stream.stall_seconds_max or not stream.channel.unacknowledged_bytes()
-        ):
+        led_at = asked_at
+        stream = self.stream
+        while self.now() < asked_at + reply_seconds:
+            may_stall = self.now() < asked_at + stream.stall_seconds_max
+            if not may_stall and stream.channel.unacknowledged_bytes():
+                break
             if await self.has_leader(silence_seconds):
                 led_at = self.now()
             elif self.now() >= led_at + _ELECTION_SECONDS:
@@ -307,6 +322,16 @@ class Connection:
         except AttemptError:
             return False
         return True
+
+
+def lacks_leader(status: ServerStatus) -> bool:
+    """Return whether a member of a cluster knows no leader. A server that runs alone needs none."""
+    return "leader" in status.json and status.json["leader"] is None
+
+
+def cluster_in(status: ServerStatus) -> str | None:
+    """Return the id of a server's cluster; None if the server doesn't know it yet, and empty if it runs alone."""
+    return status.cluster_id if "cluster_id" in status.json else ""
 
 
 def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:

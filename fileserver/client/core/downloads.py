@@ -134,9 +134,15 @@ class Download(Loan):
         except AttemptError as failure:
             failure.maybe_applied = False  # A query changes nothing.
             raise
-        self.item, self.streamed_bytes = (item.item, item.size_bytes) if type(item) is Streamed else (item, 0)
+        if type(item) is Streamed:
+            self.item = item.item
+            self.streamed_bytes = item.size_bytes
+        else:
+            self.item = item
+            self.streamed_bytes = 0
         self._inline = _content_in(item)
-        self._has_more_items &= type(item) not in (End, Done)  # Done ends a watch, or releases a located range.
+        if type(item) in (End, Done):  # Done ends a watch, or releases a located range.
+            self._has_more_items = False
         return self.item
 
 

@@ -29,10 +29,18 @@ class AttemptError(Exception):
         self.maybe_applied = maybe_applied
         """Whether the server may have executed the request, or still does."""
 
+    @property
+    def is_server_at_fault(self) -> bool:
+        """Whether new connections should avoid the server for a while."""
+        return self.redirect is None and not isinstance(self, BatchCutShortError)
+
     def final(self) -> ClientError:
         """Return the exception for the caller, if there won't be another attempt."""
-        unknown = OutcomeUnknownError(f"it isn't known whether the change was made: {self}")
-        exception = unknown if self.maybe_applied else NotAppliedError(str(self))
+        exception: ClientError
+        if self.maybe_applied:
+            exception = OutcomeUnknownError(f"it isn't known whether the change was made: {self}")
+        else:
+            exception = NotAppliedError(str(self))
         exception.error = self.error
         return exception
 
@@ -44,7 +52,7 @@ class OutOfSpaceError(AttemptError):
 
 
 class RefusedForSpaceError(OutOfSpaceError):
-    """A server has had the request, or its beginning, and has no room for it."""
+    """A server received the request, or its beginning, and refused it for lack of space."""
 
 
 class DamagedContentError(AttemptError):

@@ -100,11 +100,17 @@ def successful(item: _Received, server: Address) -> _Received:
 
 def exception_for(reply: Reply, server: Address) -> ClientError | AttemptError:
     """Return the exception for one of the `ERRORS`: an AttemptError if another server may do better."""
-    error, name = (reply.error, reply.name) if isinstance(reply, AbortedAt) else (cast("errors.Error", reply), b"")
-    exception = _exception_for(error, name.decode("utf-8", "replace"), server)
+    error: errors.Error
+    if isinstance(reply, AbortedAt):
+        error = reply.error
+        name = reply.name.decode("utf-8", "replace")
+    else:
+        error = cast("errors.Error", reply)
+        name = ""
+    exception = _exception_for(error, name, server)
     exception.error = error
     if isinstance(exception, ClientError):
-        exception.name = name.decode("utf-8", "replace")
+        exception.name = name
     return exception
 
 
@@ -112,7 +118,8 @@ def name_file(error: ClientError, request: Request) -> ClientError:
     """Add the name of a request's file to its error. The server names the file only in transactions."""
     if isinstance(request, Proposal) and request.is_transaction:
         return error
-    name = getattr(request.commands[0] if isinstance(request, Proposal) else request, "name", b"")
+    subject = request.commands[0] if isinstance(request, Proposal) else request
+    name = getattr(subject, "name", b"")
     error.name = name.decode("utf-8", "replace")
     if isinstance(error, NoSuchFileError):
         error.args = (f"{error}: {error.name}",)
@@ -121,9 +128,11 @@ def name_file(error: ClientError, request: Request) -> ClientError:
 
 def _exception_for(error: errors.Error, name: str, server: Address) -> ClientError | AttemptError:
     """``name`` is the file at which a transaction was refused, if any."""
-    text, failure = "", AttemptError
+    text = ""
+    failure = AttemptError
     if isinstance(error, errors.Explained):
-        text, failure = error.message, _FAILURES.get(error.reason, AttemptError)
+        text = error.message
+        failure = _FAILURES.get(error.reason, AttemptError)
     if name:
         text = f"{name}: {text}"
     match error:

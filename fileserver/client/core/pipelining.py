@@ -44,8 +44,12 @@ class PipeliningSession(Session):
             return super().submit(call)  # The caller's file may be slow, and must not be used after a cancellation.
         queues = self._queues()
         if call.is_urgent:
-            return (queues.urgent_changes if call.is_change else queues.urgent_queries).submit(call)
-        return (queues.long if call.is_long else queues.changes if call.is_change else queues.queries).submit(call)
+            queue = queues.urgent_changes if call.is_change else queues.urgent_queries
+        elif call.is_long:
+            queue = queues.long
+        else:
+            queue = queues.changes if call.is_change else queues.queries
+        return queue.submit(call)
 
     async def close(self) -> None:
         """Close the idle connections, and those of this event loop's requests that were cancelled."""
@@ -58,10 +62,17 @@ class PipeliningSession(Session):
 
     def _queues(self) -> _Queues:
         """Return the queues of the running event loop. A request in those of another loop might never be sent."""
-        home, local = self.driver.home(), self._of_thread
+        home = self.driver.home()
+        local = self._of_thread
         if getattr(local, "home", None) != home:
-            batched = (_Queue(self, BATCH_COMMANDS_MAX) for _ in range(4))
-            local.home, local.queues = home, _Queues(_Queue(self, 1), *batched)
+            local.queues = _Queues(
+                long=_Queue(self, commands_max=1),
+                queries=_Queue(self, BATCH_COMMANDS_MAX),
+                changes=_Queue(self, BATCH_COMMANDS_MAX),
+                urgent_queries=_Queue(self, BATCH_COMMANDS_MAX),
+                urgent_changes=_Queue(self, BATCH_COMMANDS_MAX),
+            )
+            local.home = home
         queues: _Queues = local.queues
         return queues
 
@@ -79,7 +90,10 @@ class EagerSession(PipeliningSession):
         """Make the next attempt at a request, at once if no other is in flight."""
         self._requests += 1
         try:
-            await (super().submit(call) if self._requests > 1 else self.attempt((call,), call.retries))
+            if self._requests > 1:
+                await super().submit(call)
+            else:
+                await self.attempt((call,), call.retries)
         finally:
             self._requests -= 1
 
@@ -109,6 +123,7 @@ class _Queue:
         self._driver: Final = session.driver
         self._commands_max: Final = commands_max
         self._queued: Final = OrderedDict[Call, tuple[Flag, float]]()
+        """For each call, the flag that its task waits for, and when it was queued."""
         self._batches: Final[list[_Batch]] = []
         self._is_starting = False
         """Whether the last batch has yet to take its requests. Meanwhile other tasks can add theirs."""
@@ -121,10 +136,12 @@ class _Queue:
         self._queued[call] = done, self._driver.now()
         self._start_batch()
         try:
-            if call.is_urgent and not await done.wait(call.retries.left_seconds) and call in self._queued:
-                del self._queued[call]
-                call.error = QueuedTooLongError(_QUEUED_TOO_LONG)
-                return
+            if call.is_urgent:
+                is_done = await done.wait(call.retries.left_seconds)
+                if not is_done and call in self._queued:  # Once it is in a batch, the attempt enforces the timeout.
+                    del self._queued[call]
+                    call.error = QueuedTooLongError(_QUEUED_TOO_LONG)
+                    return
             await done.wait()
         except BaseException:
             self._abandon(call)
@@ -139,8 +156,10 @@ class _Queue:
     def _abandon(self, call: Call) -> None:
         self._queued.pop(call, None)
         for batch in self._batches:
-            if batch.waiting.pop(call, None) and not batch.waiting:
-                batch.task.cancel()
+            if call in batch.waiting:
+                del batch.waiting[call]
+                if not batch.waiting:
+                    batch.task.cancel()
 
     def _start_batch(self) -> None:
         if not self._is_starting and self._queued and len(self._batches) < CONNECTIONS:

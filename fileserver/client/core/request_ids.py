@@ -33,7 +33,8 @@ class RequestIds:
         now = self._driver.lease_time()
         client, number, last_at = self._last.get(position) or (b"", 0, now)
         if not number or now > last_at + _RENEWED_SECONDS:
-            client, number = urlsafe_b64encode(self._driver.random_bytes(_RANDOM_BYTES)), 0
+            client = urlsafe_b64encode(self._driver.random_bytes(_RANDOM_BYTES))
+            number = 0
         self._last[position] = client, number + 1, now
         return RequestId(client, number + 1)
 

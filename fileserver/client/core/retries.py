@@ -1,8 +1,17 @@
 """When a request is sent again, how soon, and when to give up.
 
 After an :class:`AttemptError` the request goes to another server at once: it wasn't executed, or it only reads, or
-the cluster recognises it. After every server has failed, there is a pause, which doubles from round to round. If all
-attempts fail, the caller gets the error that says most about the cause.
+the cluster recognises it. A *round* is as many failures as there are servers. A pause follows each round, and doubles
+from round to round. The client gives up when:
+
+* the timeout leaves too little time for another attempt;
+* waiting is unlikely to help, as when every server refuses connections (`AttemptError.patience_seconds`), unless the
+  change may have been applied;
+* large content has twice been refused for lack of space; or
+* the session's ``retry`` argument forbids another attempt.
+
+The caller then gets OutcomeUnknownError if any attempt may have applied the change. Otherwise it gets a NotAppliedError
+for the failure that says most about the cause.
 
 A server that is silent may be frozen or cut off, so another one is asked after a second. But the whole cluster may be
 slow, and every repetition would make it slower. So a client is more patient after each late reply.
@@ -29,6 +38,7 @@ from fileserver.model.errors import Reason
 PATIENCE_SECONDS = 0.8
 """How long a server may take to show that it works, and how long it may be silent after that."""
 _LOCAL_REASONS = (Reason.NEEDS_UPGRADE, Reason.UNRELEASED, Reason.CONTENT_TOO_LARGE, Reason.TRANSACTION_TOO_LARGE)
+"""Refusals that depend on one server's release or configuration."""
 _PATIENCE_GROWTH = 4.0
 _PAUSE_SECONDS_MIN = 0.05
 _PAUSE_SECONDS_MAX = 1.0
@@ -69,7 +79,7 @@ class Retries:
     _reported: AttemptError = NoConnectionError("")
     """The error to raise in the end."""
     _unsettled: AttemptError | None = None
-    """Set once a server may have made the change."""
+    """The latest failure after which the change may have been applied. Only a reply can settle that."""
 
     def __init__(
         self, driver: Driver, servers: Sequence[Address], timeout_seconds: float, patience: Patience, is_long: bool
@@ -111,15 +121,17 @@ class Retries:
         """Don't count the time in which content flowed: the timeout is for the time without progress."""
         self.deadline += flow_seconds
 
-    def doubts(self, error: ClientError) -> bool:
+    def may_succeed_elsewhere(self, error: ClientError) -> bool:
         """Return whether a refusal may hold only for this server.
 
         It may not have applied the cluster's upgrade yet. Or its `max_file_bytes` may be lower than that of a server
         which is still executing an earlier attempt.
         """
-        return error.reason is Reason.UPGRADING or (self._unsettled is not None and error.reason in _LOCAL_REASONS)
+        if error.reason is Reason.UPGRADING:
+            return True
+        return self._unsettled is not None and error.reason in _LOCAL_REASONS
 
-    def pause_after(self, failure: AttemptError, is_final: bool = False) -> float:
+    def pause_after(self, failure: AttemptError, *, is_final: bool = False) -> float:
         """Return how many seconds to wait before the next attempt. With ``is_final``, give up instead.
 
         Raises:
@@ -132,27 +144,38 @@ class Retries:
             raise (self._unsettled or failure).final() from failure
         if isinstance(failure, BatchCutShortError) and self.left_seconds > 0:
             return 0.0
+        self._record(failure)
+        pause_seconds = 0.0
+        is_end_of_round = self._failures % len(self.servers) == 0
+        if is_end_of_round and failure.redirect is None:
+            pause_seconds = max(self._asked_pause_seconds, self._backoff_seconds())
+            self._asked_pause_seconds = math.inf
+        next_start = self._driver.now() + pause_seconds
+        is_out_of_space = self._refused_uploads >= _REFUSED_UPLOADS_MAX
+        if self._is_too_late(next_start) or self._is_hopeless(next_start) or is_out_of_space:
+            raise self._final_error() from failure
+        return pause_seconds
+
+    def _record(self, failure: AttemptError) -> None:
+        """Count a failure, and note the redirect or the pause that the server has asked for."""
         self._failures += 1
-        self._late_replies += isinstance(failure, LateReplyError)
-        self._refused_uploads += self.is_long and isinstance(failure, RefusedForSpaceError)
+        if isinstance(failure, LateReplyError):
+            self._late_replies += 1
+        if self.is_long and isinstance(failure, RefusedForSpaceError):
+            self._refused_uploads += 1
         if self._says_more(failure):
             self._reported = failure
         self.redirect = failure.redirect
-        self._last_redirect = failure.redirect or self._last_redirect
+        if failure.redirect is not None:
+            self._last_redirect = failure.redirect
         self._asked_pause_seconds = min(self._asked_pause_seconds, failure.pause_seconds)
-        pause_seconds = 0.0
-        if self._failures % len(self.servers) == 0 and failure.redirect is None:
-            longest_seconds = min(_PAUSE_SECONDS_MIN * 2.0 ** min(self._rounds - 1, 10), _PAUSE_SECONDS_MAX)
-            # Random, so that clients that failed together don't all return together.
-            jitter = 0.5 + self._driver.random_bytes(1)[0] / 510
-            pause_seconds = max(self._asked_pause_seconds, longest_seconds * jitter)
-            self._asked_pause_seconds = math.inf
-        next_start = self._driver.now() + pause_seconds
-        last_attempt_seconds = min(_LAST_ATTEMPT_SECONDS, _LAST_ATTEMPT_FRACTION * self._timeout_seconds)
-        is_late = next_start > self.deadline - last_attempt_seconds
-        if is_late or self._is_hopeless(next_start) or self._refused_uploads >= _REFUSED_UPLOADS_MAX:
-            raise self._final_error() from failure
-        return pause_seconds
+
+    def _backoff_seconds(self) -> float:
+        """Return the pause after a round. It is random, so that clients that failed together don't return together."""
+        doublings = min(self._rounds - 1, 10)
+        longest_seconds = min(_PAUSE_SECONDS_MIN * 2.0**doublings, _PAUSE_SECONDS_MAX)
+        fraction = self._driver.random_bytes(1)[0] / 255
+        return longest_seconds * (0.5 + fraction / 2)
 
     def _says_more(self, failure: AttemptError) -> bool:
         """Return whether to report this failure. A repeated redirect would hide what went wrong at its target."""
@@ -171,10 +194,17 @@ class Retries:
         late_at = self._started_at + self._reported.patience_seconds
         return self._unsettled is None and self._rounds > 0 and next_start >= late_at
 
+    def _is_too_late(self, next_start: float) -> bool:
+        """Return whether the timeout leaves too little time for an attempt that starts then."""
+        needed_seconds = min(_LAST_ATTEMPT_SECONDS, _LAST_ATTEMPT_FRACTION * self._timeout_seconds)
+        return next_start > self.deadline - needed_seconds
+
     def _final_error(self) -> ClientError:
-        if self._unsettled is None and isinstance(self._reported, NoConnectionError):
+        if self._unsettled is not None:
+            return self._unsettled.final()
+        if isinstance(self._reported, NoConnectionError):
             return UnreachableError(self.servers, str(self._reported))
-        return (self._unsettled or self._reported).final()
+        return self._reported.final()
 
 
 class OnlyAttempt(Retries):
@@ -190,14 +220,15 @@ class OnlyAttempt(Retries):
         """The time by which the next server has to accept the connection."""
         return super().check_until if len(self.servers) > 1 else self.deadline
 
-    def doubts(self, error: ClientError) -> bool:
-        """Return False."""
+    def may_succeed_elsewhere(self, error: ClientError) -> bool:
+        """Treat every refusal as final."""
         return False
 
-    def pause_after(self, failure: AttemptError, is_final: bool = False) -> float:
+    def pause_after(self, failure: AttemptError, *, is_final: bool = False) -> float:
         """Raise, unless the request hasn't had its attempt: no server was reached, or another request was at fault."""
         had_no_attempt = isinstance(failure, NoConnectionError | OtherClusterError | BatchCutShortError)
-        return super().pause_after(failure, is_final or failure.maybe_applied or not had_no_attempt)
+        may_retry = had_no_attempt and not failure.maybe_applied
+        return super().pause_after(failure, is_final=is_final or not may_retry)
 
     def _is_hopeless(self, next_start: float) -> bool:
         return self._rounds > 0

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from typing import Final, Self, TypeAlias
 
-from fileserver.client.core.connection import Connection
+from fileserver.client.core.connection import Connection, cluster_in, lacks_leader
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, NoConnectionError, NotAServerError, OtherClusterError
 from fileserver.client.errors import DeniedError
@@ -50,7 +50,9 @@ class KnownServers(tuple[Address, ...]):  # noqa: SLOT001 - a tuple can't have s
     ) -> Self:
         """Without ``given`` addresses, only servers of the cluster with this id are used."""
         known = super().__new__(cls, addresses)
-        known.given, known.cluster_id, known.former_members = tuple(given), cluster_id, former_members
+        known.given = tuple(given)
+        known.cluster_id = cluster_id
+        known.former_members = former_members
         return known
 
 
@@ -97,14 +99,14 @@ class Servers:
             connection = await self._connect(server, until)
         except (NoConnectionError, NotAServerError):
             self._failed_at[server] = self._driver.now()
-            self._has_tried_given |= server in self._given
+            if server in self._given:
+                self._has_tried_given = True
             raise
         try:
             connection.replacements = self.replacements
             if server not in self._given:
                 await self._verify(connection, until)
-            credentials = self._auth(server) if callable(self._auth) else self._auth
-            for request in (*([_sign_in(*credentials)] if credentials else ()), *self.greeting):
+            for request in self._opening_requests(server):
                 # Wait for each reply: a request that follows a wrong token would be executed as that of `anyone`.
                 await connection.request(request, until - self._driver.now(), _SIGN_IN_SECONDS)
         except BaseException as error:
@@ -114,6 +116,12 @@ class Servers:
             raise
         self.has_greeted = True
         return connection
+
+    def _opening_requests(self, server: Address) -> list[Request]:
+        credentials = self._auth(server) if callable(self._auth) else self._auth
+        if credentials:
+            return [_sign_in(*credentials), *self.greeting]
+        return [*self.greeting]
 
     def avoid(self, connection: Connection) -> None:
         """Prefer other servers to the one that this connection leads to."""
@@ -133,12 +141,18 @@ class Servers:
 
     def learn_cluster(self, status: ServerStatus, connection: Connection) -> None:
         """Follow the cluster in a status from a given address. Leftover servers without a leader replace no cluster."""
-        if connection.server in self._given and (found := _cluster_in(status)) is not None:
-            self._has_tried_given = True
-            if found != self.cluster_id and connection.replacements != self.replacements:  # The status may be late.
-                raise AttemptError(f"{connection.server}: the cluster was replaced while this connection was open")
-            if self.cluster_id is None or status.json.get("leader", 0) is not None:
-                self._follow(status, connection)
+        found = cluster_in(status)
+        is_given = connection.server in self._given
+        if found is None or not is_given:
+            return
+        self._has_tried_given = True
+        # Another connection may have discovered a new cluster while this status was in flight. Following the status
+        # would then switch the client back to the old cluster.
+        may_be_late = connection.replacements != self.replacements
+        if found != self.cluster_id and may_be_late:
+            raise AttemptError(f"{connection.server}: the cluster was replaced while this connection was open")
+        if self.cluster_id is None or not lacks_leader(status):
+            self._follow(status, connection)
 
     def learn_members(self, status: ServerStatus, connection: Connection) -> None:
         """Take note of the cluster and the members in a server's status."""
@@ -148,32 +162,44 @@ class Servers:
             index = int(status.members_index)
         except (TypeError, ValueError, AttributeError):
             return
-        if not members or _cluster_in(status) not in (None, self.cluster_id):
+        if not members or cluster_in(status) not in (None, self.cluster_id):
             return
-        self._follows_members |= bool(self.members) and self.members != frozenset(members)
+        if self.members and self.members != frozenset(members):
+            self._follows_members = True
         if self._follows_members:
             kept = self._first if index >= self._members_index else self.addresses  # The server may be behind.
             self.addresses = tuple(dict.fromkeys((*kept, connection.server, *members)))
-        self.members, self._members_index = frozenset(members), max(index, self._members_index)
+        self.members = frozenset(members)
+        self._members_index = max(index, self._members_index)
 
     def _follow(self, status: ServerStatus, connection: Connection) -> None:
-        if self.cluster_id not in (None, cluster_id := _cluster_in(status)):
+        """Adopt the cluster in a status, and count a replacement if it differs from the current one."""
+        cluster_id = cluster_in(status)
+        if self.cluster_id not in (None, cluster_id):
             self.replacements += 1
-            self.breaks += self.cluster_id not in status.predecessors
+            if self.cluster_id not in status.predecessors:
+                self.breaks += 1
             self._members_index = 0
-        self.cluster_id, connection.replacements = cluster_id, self.replacements
+        self.cluster_id = cluster_id
+        connection.replacements = self.replacements
 
     async def _verify(self, connection: Connection, until: float) -> None:
         """Raise AttemptError unless the server at a learned address belongs to the cluster or to a successor."""
         await connection.check(until, needs_leader=False)
-        if (found := _cluster_in(status := connection.status)) is None:
+        status = connection.status
+        found = cluster_in(status)
+        if found is None:
             raise AttemptError(f"{connection.server}: the server doesn't know its cluster yet: is a majority running?")
         lineage = (found, *status.predecessors)
         if not self._has_tried_given or self._expected not in lineage:
             await self._ask_given(until)
         expected = self._expected
-        shared = {*map(str, self._first.former_members)}.intersection(each.client for each in status.servers)
-        if not (shared - {str(connection.server)} if expected is None else expected in lineage):
+        if expected is None:
+            former = {str(each) for each in self._first.former_members} - {str(connection.server)}
+            is_ours = any(each.client in former for each in status.servers)
+        else:
+            is_ours = expected in lineage
+        if not is_ours:
             meant = f"the cluster of {', '.join(map(str, self._given)) or 'this client'} is {expected or 'unknown'}"
             raise OtherClusterError(
                 f"{connection.server} leads to the cluster {found or 'of a single server'}, but {meant}: "
@@ -199,7 +225,9 @@ class Servers:
         self._has_tried_given = True
 
     def _next(self) -> Address:
-        turn = self._turn % len(addresses := self.addresses)
+        """Return the next server in turn that hasn't failed lately, or else the one whose failure is oldest."""
+        addresses = self.addresses  # Another thread may replace them.
+        turn = self._turn % len(addresses)
         self._turn += 1
         return min([*self._preferred, *addresses[turn:], *addresses[:turn]], key=self._last_failure)
 
@@ -221,11 +249,6 @@ class Servers:
         """Return when a server failed; what was long ago doesn't count."""
         failed_at = self._failed_at.get(address, -math.inf)
         return failed_at if self._driver.now() < failed_at + _AVOIDED_SECONDS else -math.inf
-
-
-def _cluster_in(status: ServerStatus) -> str | None:
-    """Return the id of a server's cluster; None if the server doesn't know it yet, and empty if it runs alone."""
-    return status.cluster_id if "cluster_id" in status.json else ""
 
 
 def _sign_in(user: str, token: str) -> SignIn:

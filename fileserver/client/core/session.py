@@ -1,7 +1,16 @@
 """Sends each request to one server after the other, until one of them replies.
 
-A request that gets no reply is sent to another server, changes included: the cluster recognises them
-(:mod:`~fileserver.client.core.request_ids`).
+`Session.perform` is the retry loop. Each `Session.attempt` ends in one of three ways:
+
+* A reply, which is returned.
+* A ClientError, such as a missing file or a wrong version. Any server would say the same, so it is raised.
+  `_retryable_failure` handles the few exceptions to this rule.
+* An AttemptError: the server is unreachable, silent, busy, full or without a leader, or it redirects. The request is
+  sent again until :mod:`~fileserver.client.core.retries` gives up. That is safe even for a change that may have been
+  applied, because the cluster recognises its id (:mod:`~fileserver.client.core.request_ids`).
+
+A session with ``retry=False`` sends each request once. `Session.download` and `Session.upload` retry only until the
+transfer has begun.
 
 While requests are in progress, their connection belongs to them alone. If they are interrupted, for example by ^C, the
 connection is closed, so a later request can't receive their replies.
@@ -19,7 +28,7 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download, pass_on
 from fileserver.client.core.driver import Driver
-from fileserver.client.core.failures import AttemptError, BatchCutShortError, NoConnectionError, NoReplyError
+from fileserver.client.core.failures import AttemptError, NoConnectionError, NoReplyError
 from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, name_file, status_in
 from fileserver.client.core.retries import OnlyAttempt, Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
@@ -92,24 +101,23 @@ class Session:
             call.request.author = self._author
         if not self._retry:
             call.needs_identity = False
-        seconds = self.timeout_seconds if timeout_seconds is None else min(timeout_seconds, self.timeout_seconds)
-        kind = Retries if self._retry else OnlyAttempt
-        retries = call.retries = kind(self.driver, self.servers.addresses, seconds, self._patience, call.is_long)
+        seconds = self.timeout_seconds
+        if timeout_seconds is not None:
+            seconds = min(timeout_seconds, seconds)
+        policy = Retries if self._retry else OnlyAttempt
+        call.retries = policy(self.driver, self.servers.addresses, seconds, self._patience, call.is_long)
+        may_be_queued = timeout_seconds is None or call.is_urgent
         while True:
-            await (self.submit(call) if timeout_seconds is None or call.is_urgent else self.attempt((call,), retries))
+            if may_be_queued:
+                await self.submit(call)
+            else:
+                await self.attempt((call,), call.retries)
             if call.error is None:
                 return call.reply
-            error, call.error = call.error, None
-            if isinstance(error, DeniedError) and retries.maybe_applied:  # The token may have been replaced meanwhile.
-                raise AttemptError(f"its repetition was refused: {error}", maybe_applied=True).final() from error
-            if isinstance(error, ClientError):
-                if not retries.doubts(error):
-                    raise name_file(error, call.request)
-                refusal, error = error.error, AttemptError(str(error))
-                error.error = refusal
-            if not isinstance(error, AttemptError):
-                raise error
-            await self._pause_after(error, retries)
+            error = call.error
+            call.error = None
+            failure = _retryable_failure(error, call)
+            await self._pause_or_give_up(failure, call.retries)
 
     async def call_idempotent(self, commands: Sequence[Command]) -> Reply:
         """Make many changes in order, without waiting for each reply. Raises ClientError for the first that fails.
@@ -120,7 +128,8 @@ class Session:
         call = Call(Proposal((commands[0],)))
         call.needs_identity = False
         if len(commands) > 1:  # A `Call` for each would make a restore a quarter slower.
-            call.is_long, call.transfer = True, partial(_send_all, call, commands, self.name)
+            call.is_long = True
+            call.transfer = partial(_send_all, call, commands, self.name)
         return await self.perform(call)
 
     async def ask_all(self, queries: Sequence[Query]) -> list[Reply | ClientError]:
@@ -128,19 +137,23 @@ class Session:
         outcomes: list[Reply | ClientError] = []
         for start in range(0, len(queries), _QUERIES_AT_ONCE):
             calls = [*map(Call, queries[start : start + _QUERIES_AT_ONCE])]
-            retries = Retries(self.driver, self.servers.addresses, self.timeout_seconds, self._patience, False)
+            retries = Retries(self.driver, self.servers.addresses, self.timeout_seconds, self._patience, is_long=False)
             for call in calls:
                 call.retries = retries
             await self.attempt(calls, retries)
-            for call in calls:
-                if call.error is None or isinstance(call.error, NoSuchFileError):
-                    outcomes.append(call.error or call.reply)
-                    continue
-                try:
-                    outcomes.append(await self.call(call.request))
-                except (NoSuchFileError, GoneError, DeniedError) as refusal:
-                    outcomes.append(refusal)
+            outcomes += [await self._outcome_of(call) for call in calls]
         return outcomes
+
+    async def _outcome_of(self, call: Call) -> Reply | ClientError:
+        """Return the reply or refusal for a query of `ask_all`. If it failed in its batch, send it again by itself."""
+        if call.error is None:
+            return call.reply
+        if isinstance(call.error, NoSuchFileError):
+            return call.error
+        try:
+            return await self.call(call.request)
+        except (NoSuchFileError, GoneError, DeniedError) as refusal:
+            return refusal
 
     async def download(self, query: Query) -> Download:
         """Begin to receive a reply that may be large or endless, on a connection of its own. Close the result.
@@ -183,44 +196,37 @@ class Session:
         return await self.open(call, begin)
 
     def submit(self, call: Call) -> Awaitable[None]:
-        """Make the next attempt at a request."""
+        """Make the next attempt at a request. Subclasses queue it, to send it together with others."""
         return self.attempt((call,), call.retries)
 
     async def attempt(self, calls: Sequence[Call], retries: Retries) -> None:
         """Send requests on one connection, and give each a reply or an error. Keep the connection if it still works."""
-        connection = self._take_idle() if calls[0].takes_idle and not retries.redirect else None
+        first = calls[0]  # The calls of a batch are of one kind.
+        connection = None
+        if first.takes_idle and not retries.redirect:
+            connection = self._take_idle()
         try:
             if connection is None:
                 connection = await self.servers.connect(retries.redirect, retries.check_until)
-            sent = calls
-            if self._retry and calls[0].needs_leader and connection.needs_check(calls[0]):
+
+            sendable = calls
+            if self._retry and first.needs_leader and connection.needs_check(first):
                 await self._check(connection, retries)
-                for call in calls:
-                    call.error = connection.lack_of_space(call)
-                sent = [call for call in calls if call.error is None]
-            if breaks := self.servers.breaks:
-                for call in sent:
-                    if call.breaks not in (None, breaks):
-                        call.error = NotAppliedError(REPLACED)
-                sent = [call for call in sent if call.error is None]
-            first, silence_seconds, stream = calls[0], retries.silence_seconds, connection.stream
-            may_stall = (retries.is_long or first.transfer is not None) and not first.keeps_connection
-            stream.stall_seconds_max = retries.left_seconds / 2 if may_stall else 0.0
-            if (first.transfer is not None or (first.is_long and first.is_change)) and len(sent) == len(calls) == 1:
-                connection.is_reusable, stream.flow_seconds = False, 0.0
-                first.reply = await (first.transfer or partial(_send_whole, first))(connection)
+                sendable = _refuse_if_full(sendable, connection)
+            if self.servers.breaks:
+                sendable = _refuse_if_replaced(sendable, self.servers.breaks)
+
+            is_streamed = first.transfer is not None or (first.is_long and first.is_change)
+            if is_streamed and len(sendable) == len(calls) == 1:
+                first.reply = await _stream(first, connection)
                 if first.keeps_connection:
                     return
             else:
-                reply_seconds = retries.left_seconds if retries.is_long else silence_seconds
-                await connection.exchange(sent, silence_seconds, reply_seconds)
+                await _exchange(sendable, connection, retries)
                 if type(first.request) is GetStatus and first.error is None:
                     self.servers.learn_cluster(status_in(first.reply), connection)
         except (AttemptError, ClientError) as failure:
-            if connection is not None:
-                connection.is_reusable = False
-            for call in calls:
-                call.error = failure if len(calls) == 1 else copy(failure)
+            _fail_all(calls, connection, failure)
         except BaseException:
             if connection is not None:
                 connection.close()
@@ -238,10 +244,12 @@ class Session:
                 If it raises anything, the connection is closed.
             timeout_seconds: how long to try, if less than the session's timeout.
         """
-        call.transfer, call.keeps_connection = begin, True
+        call.transfer = begin
+        call.keeps_connection = True
         return cast("T", await self.perform(call, timeout_seconds))
 
     async def _check(self, connection: Connection, retries: Retries) -> None:
+        """Raise AttemptError unless the server can execute requests. Learn the members from its status."""
         earlier = connection.status
         try:
             await connection.check(retries.check_until)
@@ -249,12 +257,16 @@ class Session:
             if connection.status is not earlier:
                 self.servers.learn_members(connection.status, connection)
 
-    async def _pause_after(self, failure: AttemptError, retries: Retries) -> None:
-        is_final = callable(self._retry) and failure.error is not None and not self._retry(failure.error)
+    async def _pause_or_give_up(self, failure: AttemptError, retries: Retries) -> None:
+        """Wait until the next attempt is due. Raise ClientError if there won't be one."""
+        is_final = False
+        if callable(self._retry) and failure.error is not None:
+            is_final = not self._retry(failure.error)
         if failure.redirect is not None and self._retry and not is_final:
             self.servers.learn_redirect(failure.redirect)
         retries.servers = self.servers.addresses
-        await self.driver.sleep(retries.pause_after(failure, is_final))
+        pause_seconds = retries.pause_after(failure, is_final=is_final)
+        await self.driver.sleep(pause_seconds)
 
     def _release(self, connection: Connection | None, calls: Sequence[Call]) -> None:
         """Keep a connection after an attempt, or close it and prefer other servers."""
@@ -262,7 +274,8 @@ class Session:
         for call in calls:
             if isinstance(call.error, AttemptError):
                 failure = call.error
-                call.retries.extend(0 if connection is None else connection.stream.flow_seconds)
+                if connection is not None:
+                    call.retries.extend(connection.stream.flow_seconds)
         if isinstance(failure, _BROKEN):
             self.close_idle()  # The idle connections may be broken as well.
         if connection is None:
@@ -272,7 +285,7 @@ class Session:
                 self._patience.learn(connection.reply_seconds)
             self._idle.append(connection)
             return
-        if failure is not None and failure.redirect is None and not isinstance(failure, BatchCutShortError):
+        if failure is not None and failure.is_server_at_fault:
             self.servers.avoid(connection)
         connection.close()
 
@@ -304,18 +317,83 @@ class Session:
                 self._idle.pop().close()
 
 
-def _send_whole(call: Call, connection: Connection) -> Awaitable[Reply]:
-    """Make one attempt at a change that has large content in memory."""
+def _retryable_failure(error: Exception, call: Call) -> AttemptError:
+    """Return an attempt's error as a failure that may be retried. Raise the error for the caller if it is final."""
+    if isinstance(error, AttemptError):
+        return error
+    if not isinstance(error, ClientError):
+        raise error
+    if isinstance(error, DeniedError) and call.retries.maybe_applied:
+        # DeniedError promises that nothing was changed. But an earlier attempt may have been applied before the token
+        # was revoked, so the caller has to get OutcomeUnknownError.
+        raise AttemptError(f"its repetition was refused: {error}", maybe_applied=True).final() from error
+    if not call.retries.may_succeed_elsewhere(error):
+        raise name_file(error, call.request)
+    failure = AttemptError(str(error))
+    failure.error = error.error
+    return failure
+
+
+def _refuse_if_full(calls: Sequence[Call], connection: Connection) -> list[Call]:
+    """Fail the changes for which the server lacks disk space or memory, and return the other calls."""
+    for call in calls:
+        call.error = connection.lack_of_space(call)
+    return [call for call in calls if call.error is None]
+
+
+def _refuse_if_replaced(calls: Sequence[Call], breaks: int) -> list[Call]:
+    """Fail the calls whose versions come from a cluster that has been replaced, and return the others."""
+    for call in calls:
+        if call.breaks is not None and call.breaks != breaks:
+            call.error = NotAppliedError(REPLACED)
+    return [call for call in calls if call.error is None]
+
+
+def _exchange(calls: Sequence[Call], connection: Connection, retries: Retries) -> Awaitable[None]:
+    """Send requests whole, and receive their replies. Long requests get more time while the server stays alive."""
+    silence_seconds = retries.silence_seconds
+    if retries.is_long:
+        reply_seconds = retries.left_seconds
+        connection.stream.stall_seconds_max = reply_seconds / 2  # Leave time for another server.
+    else:
+        reply_seconds = silence_seconds
+        connection.stream.stall_seconds_max = 0.0
+    return connection.exchange(calls, silence_seconds, reply_seconds)
+
+
+def _stream(call: Call, connection: Connection) -> Awaitable[Reply]:
+    """Run a call's own transfer, or upload the large content that it holds in memory."""
+    connection.is_reusable = False  # Until the transfer is complete.
+    connection.stream.flow_seconds = 0.0
+    if call.keeps_connection:
+        connection.stream.stall_seconds_max = 0.0
+    else:
+        connection.stream.stall_seconds_max = call.retries.left_seconds / 2
+    if call.transfer is not None:
+        return call.transfer(connection)
     return Upload(connection, call, call.file_bytes, call.retries.silence_seconds, pass_on).send_whole()
+
+
+def _fail_all(calls: Sequence[Call], connection: Connection | None, failure: Exception) -> None:
+    """Fail a whole attempt. Each call gets an exception of its own, because its task modifies and raises it."""
+    if connection is not None:
+        connection.is_reusable = False
+    for call in calls:
+        call.error = failure if len(calls) == 1 else copy(failure)
 
 
 async def _send_all(call: Call, commands: Sequence[Command], author: bytes, connection: Connection) -> Reply:
     """Make one attempt at `Session.call_idempotent`. A command that is refused becomes the call's request."""
-    stream, seconds, introduction = connection.stream, call.retries.left_seconds, connection.introduction(author)
+    stream = connection.stream
+    seconds = call.retries.left_seconds
+    introduction = connection.introduction(author)
+    unanswered = list(commands)
+    if introduction:  # It gets a reply too, which counts for the first command.
+        unanswered.insert(0, commands[0])
     try:
         with suppress(NoReplyError):  # The server's reply, or the lack of one, tells why.
             await stream.send(introduction + [each for one in commands for each in encode(Proposal((one,)))], seconds)
-        for command in [commands[0]] * bool(introduction) + [*commands]:
+        for command in unanswered:
             if (reply := stream.next_item()) is None:
                 reply = await stream.receive(seconds)
             if type(reply) in ERRORS:

@@ -41,12 +41,14 @@ class Stream:
 
     async def send(self, pieces: Sequence[bytes], silence_seconds: float, probe: Probe | None = None) -> None:
         """Send all of the pieces. A server that answers the probe may read nothing for up to `stall_seconds_max`."""
-        for data in pieces if len(pieces) == 1 else joined(pieces):
+        chunks = pieces if len(pieces) == 1 else joined(pieces)
+        for data in chunks:
             left: bytes | memoryview = data
             while left:
                 self._heard_at = begun_at = self._now()
                 self._in_flight = None
-                seconds, count = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds, 0  # noqa: FURB136 - faster
+                seconds = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds  # noqa: FURB136 - faster
+                count = 0
                 while not count:
                     try:
                         count = await self.channel.send(left, seconds)
@@ -58,8 +60,10 @@ class Stream:
 
     async def fill(self, silence_seconds: float) -> None:
         """Wait for more bytes, and feed them to the `parser`. Cancelling this loses nothing."""
-        self._heard_at, self._in_flight = self._now(), None
-        seconds, chunk = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds, None  # noqa: FURB136 - faster
+        self._heard_at = self._now()
+        self._in_flight = None
+        seconds = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds  # noqa: FURB136 - faster
+        chunk = None
         while chunk is None:
             try:
                 chunk = await self.channel.receive(seconds)
@@ -101,11 +105,13 @@ class Stream:
         if not isinstance(error, TimeoutError) or error.errno is not None:
             raise NoReplyError(why) from error
         now = self._now()
-        before, self._in_flight = self._in_flight, self.channel.unacknowledged_bytes()
+        before = self._in_flight
+        self._in_flight = self.channel.unacknowledged_bytes()
         if before is not None and self._in_flight < before:
             self.flow_seconds += now - self._heard_at
             self._heard_at = now
-        left_seconds = self._heard_at + max(silence_seconds, min(self.flow_seconds, self.stall_seconds_max)) - now
+        stall_seconds = min(self.flow_seconds, self.stall_seconds_max)
+        left_seconds = self._heard_at + max(silence_seconds, stall_seconds) - now
         if left_seconds <= 0:
             raise LateReplyError(why) from error
         return min(left_seconds, _LOOK_SECONDS) if self._in_flight else left_seconds
@@ -121,5 +127,6 @@ def joined(pieces: Iterable[bytes]) -> Iterator[bytes]:
         if small_bytes >= _JOINED_BYTES_MAX:
             yield b"".join(small[:-1])
             yield piece
-            small, small_bytes = [], 0
+            small = []
+            small_bytes = 0
     yield b"".join(small)

@@ -64,14 +64,19 @@ class Upload(Loan):
         """Send what precedes the content, which belongs to the last command. Raises AttemptError as well."""
         pieces: list[bytes] = []
         replies = self._connection.encode(self._call, 0, pieces, self._size_bytes or 0)
-        await self._send([*pieces, _LINE_END] if self._size_bytes is None else pieces, replies - 1)
+        if self._size_bytes is None:  # The command itself is empty, and the content follows in ``more`` requests.
+            pieces.append(_LINE_END)
+        await self._send(pieces, replies - 1)
         if self._proposal.is_transaction:  # The reply to the last command follows its content.
             await self._take_replies(leave=0 if self._size_bytes is None else 1)
 
     async def send(self, piece: bytes) -> None:
         """Send the next piece of the content. An empty one only looks whether the server has refused the change."""
         try:
-            await (self._collect(piece) if self._size_bytes is None else self._send([piece], 0))
+            if self._size_bytes is None:
+                await self._collect(piece)
+            else:
+                await self._send([piece], 0)
         except AttemptError as failure:
             raise self._fail(failure) from failure
 
@@ -90,7 +95,10 @@ class Upload(Loan):
             if not self._proposal.is_transaction:
                 assert not attributes, "the caller has to announce a trailer"
                 return await self._finish([_LINE_END])
-            await (self._send_collected() if self._size_bytes is None else self._send([_LINE_END], 0))
+            if self._size_bytes is None:
+                await self._send_collected()
+            else:
+                await self._send([_LINE_END], 0)
             if attributes:
                 await self._send(encode(Trailer(encode_attributes(attributes))), 1)
             await self._take_replies()
@@ -101,10 +109,13 @@ class Upload(Loan):
     async def _finish(self, last_pieces: Sequence[bytes]) -> Reply:
         """Send the bytes that make the change, and return its reply."""
         await self._send(last_pieces, 0)
-        connection, size_bytes, seconds = self._connection, self._size_bytes or 0, self._silence_seconds
+        connection = self._connection
+        size_bytes = self._size_bytes or 0
+        seconds = self._silence_seconds
         reply_seconds = self._call.retries.left_seconds + self._stream.flow_seconds
         if self._call.keeps_connection:  # There is no other attempt, so it would be useless to give up early.
-            reply_seconds = seconds = seconds + min(size_bytes, _BUFFERED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
+            seconds += min(size_bytes, _BUFFERED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
+            reply_seconds = seconds
         try:
             replies = [
                 successful(await connection.receive_reply(reply_seconds, seconds), connection.server)
@@ -128,13 +139,16 @@ class Upload(Loan):
             await self._take_replies(leave=1)  # Waiting for the last one would leave the server idle.
 
     async def _send_collected(self) -> None:
-        pieces, self._collected, self._collected_bytes = self._collected, [], 0
+        pieces = self._collected
+        self._collected = []
+        self._collected_bytes = 0
         self._sent_at = self._connection.now()
         await self._send(encode(More(tuple(pieces))), 1)
 
     async def _send(self, pieces: Sequence[bytes], replies: int) -> None:
         """Send bytes that get this many replies, in slices that are neither tiny nor larger than `LONG_BYTES`."""
-        connection, stream = self._connection, self._stream
+        connection = self._connection
+        stream = self._stream
         self._owed_replies += replies
         for piece in joined(pieces):
             for start in range(0, len(piece) or 1, LONG_BYTES):

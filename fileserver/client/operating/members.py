@@ -54,7 +54,11 @@ class Members(ExitStack):
 
     def relay(self, server_id: int, request: Relayable) -> Reply | None:
         """See `relay`. Only a request for the `LEADER` waits for an election."""
-        return run(relay(lambda it: self._session.perform(Call(it, server_id == LEADER)), server_id, request))
+
+        def send(relayed: Relay) -> Awaitable[Reply]:
+            return self._session.perform(Call(relayed, needs_leader=server_id == LEADER))
+
+        return run(relay(send, server_id, request))
 
     def call(self, server_id: int, request: Relayable) -> Reply:
         """Return the reply of a member or of the `LEADER`. Raises ClientError."""
@@ -78,7 +82,8 @@ class Members(ExitStack):
 
     async def _connect(self, server_id: int) -> Connection:
         """Try the member's own address, and then the forwarded ones. The session checks the cluster there."""
-        servers, driver = self._session.servers, self._session.driver
+        servers = self._session.servers
+        driver = self._session.driver
         own = self.status.addresses_from(servers.addresses[0].host)
         forwarded = [each for each in servers.addresses if each not in own.values()]
         failures: list[AttemptError] = []
@@ -91,7 +96,9 @@ class Members(ExitStack):
                 raise NoConnectionError(ANOTHER_SERVER)
             except AttemptError as error:
                 failures.append(error)
-        raise failures[0] if failures else NoConnectionError("it isn't a member")
+        if failures:
+            raise failures[0]
+        raise NoConnectionError("it isn't a member")
 
 
 def why_silent(status: ServerStatus, server_id: int, why: str) -> str:
