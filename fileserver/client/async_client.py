@@ -22,8 +22,9 @@ from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, ClientOptions
 from fileserver.client.results import ListedFile, Summary
 from fileserver.client.transactions import AsyncTransaction
+from fileserver.client.watches.following import AsyncFollowing
 from fileserver.client.watches.mirror import AsyncMirror
-from fileserver.client.watches.watch import AsyncFollowing, AsyncWatch, Watcher
+from fileserver.client.watches.watch import AsyncWatch, Watcher
 
 if TYPE_CHECKING:
     from fileserver.client.access.users import AsyncUsers

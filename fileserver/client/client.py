@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from fileserver.client.locks.contender import Waiters
     from fileserver.client.watches import mirror as mirroring
     from fileserver.client.watches import watch as watching
+    from fileserver.client.watches.following import Following
 else:  # The package loads their public types on demand, so `typing.get_type_hints` finds these.
     dumping = locking = mirroring = watching = sys.modules[__package__]
 
@@ -92,7 +93,7 @@ class Client:
         """The level below these methods: it takes the model's requests, and streams replies."""
         self._core = Operations(self.session)
         self._waiters: Waiters = {}
-        self._watches: Dependents[watching.Following] = Dependents()
+        self._watches: Dependents[Following] = Dependents()
 
     def __enter__(self) -> Client:
         return self
@@ -391,7 +392,8 @@ class Client:
         """
         from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
 
-        return run(revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown))[0]
+        count, _ = run(revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown))
+        return count
 
     def purge(self, name: bytes | str, version: int | None = None) -> int:
         """Remove a file's earlier versions and deletions for good, or one of them, and return their number.

@@ -101,7 +101,7 @@ BUGS = {
     "lock-lets-get-delete-everything": Bug("08a3d936", "folders,locks", "^get",
         "client/sync/get.py", "if not transfer.rules.deletes:", "if True:"),
     "election-ignores-lower-versions": Bug("55ec5e67", "copies,locks,costly", "^hold_election",
-        "client/locks/election.py", "self._must_read, self._version = True, 0", "self._must_read = True"),
+        "client/locks/election.py", "self._version = 0  # This may be", "pass  # This may be"),
     "nightly-job-links-rot": Bug("4870a41d", "backups,costly", "after 30 nights",
         "backup/previous.py", "source.verify_file(record)", "pass"),
     "older-cluster-displaces-backups": Bug("4870a41d", "backups,costly", "has left the wrong backups",

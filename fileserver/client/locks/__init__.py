@@ -1,5 +1,6 @@
 """Locks and elections, built from ordinary requests.
 
-``lock`` and ``async_lock`` have what users see. A ``contender`` waits in a ``queue``, and a ``holding`` renews the
-``lock_file``; like the core, these await only a session and its driver. ``election`` tells who leads.
+``lock`` and ``async_lock`` define what users see. A ``contender`` waits in a ``queue`` until its ``lookout`` wakes it,
+and a ``holding`` renews the ``lock_file``; like the core, these await only a session and its driver. ``election`` tells
+who leads.
 """

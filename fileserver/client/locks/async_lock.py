@@ -21,7 +21,7 @@ from fileserver.client.locks.election import Observer
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock import BaseHeldLock, OpenBlocks
 from fileserver.client.results import Leader
-from fileserver.client.watches.watch import AsyncFollowing
+from fileserver.client.watches.following import AsyncFollowing
 
 _UNWINDING_SECONDS: Final = 1.0
 """How long a closing client waits for the blocks that it has cancelled. A block may have been abandoned."""
@@ -47,7 +47,8 @@ class _Block:
         self.cancel_scope: Final = anyio.CancelScope()
         self.cancellation: Final = anyio.get_cancelled_exc_class()
         self.task_id: Final = _task_id()
-        self.home, self.process_id = driver.home(), driver.process_id()
+        self.home = driver.home()
+        self.process_id = driver.process_id()
         self._loop_time: Final = anyio.current_time
 
     def cancel_in(self, seconds: float) -> None:
@@ -70,7 +71,9 @@ class _LockScope:
         self._ending = _Ending.BLOCK
         self._holding: Holding | None = None
         self._error: Exception | None = None
-        self._is_decided, self._is_stopped, self._has_ended = driver.event(), driver.event(), driver.event()
+        self._is_decided = driver.event()
+        self._is_stopped = driver.event()
+        self._has_ended = driver.event()
         self._task: Final = driver.spawn(self._run, "lock")
 
     @property
@@ -148,25 +151,34 @@ class _LockScope:
             await self._holding.release()
 
     def _stop(self) -> None:
+        """Tell the background task to give up the lock, and record whether it was held until now."""
         if self._is_stopped.is_set():
             return
         self._is_stopped.set()
         self._contender.stop()
-        if self._holding is not None:
-            self._holding.stop()
-            if self.block.cancel_scope.cancel_called and self._ending is not _Ending.CLOSING_CLIENT:
-                self._holding.lose()
-            try:
-                if self._ending is not _Ending.OTHER_LOOP:
-                    self._holding.check()
-                self.block.cancel_in(math.inf)
-            except LockLostError as error:
-                self._error = self._error or error
+        if self._holding is None:
+            return
+        self._holding.stop()
+        # A renewal may succeed just after the deadline has cancelled the block. The lock must still count as lost, or
+        # the ``async with`` statement would end without an error although its body was cut short.
+        if self.block.cancel_scope.cancel_called and self._ending is not _Ending.CLOSING_CLIENT:
+            self._holding.lose()
+        try:
+            if self._ending is not _Ending.OTHER_LOOP:
+                self._holding.check()
+            self.block.cancel_in(math.inf)
+        except LockLostError as error:
+            self._keep_first_error(error)
+
+    def _keep_first_error(self, error: Exception) -> None:
+        if self._error is None:
+            self._error = error
 
     def _needs_cleanup(self) -> bool:
         return self._contender.has_sent_change and self._error is None
 
     async def _run(self) -> None:
+        """Acquire, renew and release the lock. This is the background task."""
         try:
             holding = self._holding = await self._contender.acquire()
             if holding is not None:
@@ -177,7 +189,7 @@ class _LockScope:
                 if self._ending is not _Ending.OTHER_LOOP:
                     await holding.release()
         except Exception as error:  # noqa: BLE001 - the caller raises it
-            self._error = self._error or error
+            self._keep_first_error(error)
         finally:
             if self._ending is _Ending.OTHER_LOOP:
                 self.block.cancel_in(math.inf)
@@ -258,13 +270,19 @@ class AsyncLock:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         held, is_same_task = self._blocks.end(_task_id())
-        scope, has_failed = held._scope, True  # noqa: SLF001 - the class is in this module
+        scope = held._scope  # noqa: SLF001 - the class is in this module
+        has_failed = True
         try:
             # Only the task that entered a cancel scope can leave it. Releasing the lock makes the scope harmless.
-            is_swallowed = is_same_task and scope.is_at_home and scope.block.cancel_scope.__exit__(kind, error, trace)
+            is_swallowed = False
+            if is_same_task and scope.is_at_home:
+                is_swallowed = scope.block.cancel_scope.__exit__(kind, error, trace)
             has_failed = error is not None and not is_swallowed
         finally:
-            await (scope.abandon() if has_failed else scope.release())
+            if has_failed:  # LockLostError must not hide the block's own exception.
+                await scope.abandon()
+            else:
+                await scope.release()
 
 
 def _task_id() -> int:

@@ -11,7 +11,6 @@ import math
 import os
 import socket
 from collections.abc import Awaitable
-from contextlib import suppress
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.client.arguments import Seconds, check_wait, encode_name, whole_seconds
@@ -29,8 +28,8 @@ from fileserver.client.errors import (
 from fileserver.client.locks.election import read_lock
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock_file import LockFile
+from fileserver.client.locks.lookout import Lookout
 from fileserver.client.locks.queue import Place
-from fileserver.client.watches.watch import Watcher
 from fileserver.model.commands import Delete, Proposal
 from fileserver.protocol.requests import Request
 
@@ -41,8 +40,26 @@ _REFUSALS_MAX: Final = 3
 _HOLDER_BYTES_MAX: Final = 200
 _UNKNOWN_HOLDER: Final = "another client"
 
-Waiters: TypeAlias = dict["Contender", tuple[object, float]]
-"""The contenders that are waiting on one client, each with the line that it is in and its rank there."""
+
+class _Line(NamedTuple):
+    """Identifies the waiters of one client that take turns to watch."""
+
+    lock: bytes
+    is_queued: bool
+    home: object
+    """They wake each other, so they need the same `Driver.home`."""
+
+
+class _Position(NamedTuple):
+    """Where a contender stands among the waiters of its client."""
+
+    line: _Line
+    rank: float
+    """The version of its entry in the queue; without a queue, the time of its arrival. The lowest is first."""
+
+
+Waiters: TypeAlias = dict["Contender", _Position]
+"""The contenders that are waiting on one client. Threads share this, so iterate over a copy."""
 
 
 class Terms(NamedTuple):
@@ -63,46 +80,6 @@ class Terms(NamedTuple):
         return cls(encode_name(name), content, lease_seconds, wait_seconds)
 
 
-class _Lookout:
-    """Watches one file at a time: the entry ahead in the queue, or the lock."""
-
-    def __init__(self, session: Session) -> None:
-        self.is_possible = True
-        """False once a server has turned out to keep no history. The contender has to poll then."""
-        self.name = b""
-        """The file whose changes can't be missed; empty while no file is watched."""
-        self._session: Final = session
-        self._watcher: Watcher | None = None
-
-    async def begin(self, name: bytes, timeout_seconds: float) -> None:
-        """Watch this file from now on."""
-        self.close()
-        watcher = self._watcher = Watcher(self._session, name, None, with_content=False)
-        try:
-            await watcher.start(timeout_seconds)
-            self.name = name
-        except BadRequestError:
-            self.is_possible = False
-
-    async def wait(self, seconds: float) -> bool:
-        """Wait for the next event, and return whether the file may have changed."""
-        if self._watcher is None:
-            return True
-        try:
-            change = await self._watcher.wait(seconds)  # The watch also reports files with longer names.
-        except BadRequestError:  # The watch has moved to a server without a history.
-            self.is_possible = False
-            self.close()
-            return True
-        return change is not None and (change.name == self.name or change.what == "reset")
-
-    def close(self) -> None:
-        """Stop watching. This ends a `wait`."""
-        watcher, self._watcher, self.name = self._watcher, None, b""
-        if watcher is not None:
-            watcher.close()
-
-
 class Contender:
     """One attempt to acquire a lock."""
 
@@ -116,11 +93,12 @@ class Contender:
         self._terms: Final = terms
         self._waiters: Final = waiters
         self._until = self._now() + terms.wait_seconds
+        """When to stop waiting, in lease time."""
         self._place: Final = Place(session.driver, self._call, terms.name, terms.lease_seconds)
         self._holder = _UNKNOWN_HOLDER
         self._is_stopped = False
         self._woken = session.driver.event()
-        self._lookout: Final = _Lookout(session)
+        self._lookout: Final = Lookout(session)
         self._refusals = 0
 
     async def acquire(self) -> Holding | None:
@@ -131,10 +109,14 @@ class Contender:
             ClientError: the cluster can't be reached at first, or refuses the lock.
         """
         try:
-            lock_file = await self._try_at_once() or await self._wait()
-            return None if lock_file is None else Holding(self._session, lock_file)
+            lock_file = await self._try_at_once()
+            if lock_file is None:
+                lock_file = await self._wait()
+            if lock_file is None:
+                return None
+            return Holding(self._session, lock_file)
         finally:
-            self._until = -math.inf
+            self._until = self._now()  # The wait is over, so leaving the queue gets only `REPLY_SECONDS`.
             self._lookout.close()
             try:
                 await self._place.leave()
@@ -149,19 +131,26 @@ class Contender:
 
     async def _try_at_once(self) -> LockFile | None:
         """Acquire the lock if nobody holds it or waits for it. Otherwise join the queue, if there is time to wait."""
-        line = self._line(is_queued=True)
-        is_wanted = any(each == line for each, _ in self._waiters.copy().values()) or await self._place.predecessor()
-        if not is_wanted and (lock_file := await self._take()):
-            return lock_file
+        if not await self._has_waiters():
+            lock_file = await self._take()
+            if lock_file is not None:
+                return lock_file
         if self._now() < self._until and not self._is_stopped:
             await self._join()
         return None
+
+    async def _has_waiters(self) -> bool:
+        """Return whether anybody is queued for the lock. A waiter of the same client saves the request."""
+        line = self._line(is_queued=True)
+        if any(position.line == line for position in self._waiters.copy().values()):
+            return True
+        return await self._place.predecessor() is not None
 
     async def _wait(self) -> LockFile | None:
         while not self._is_stopped:
             try:
                 if self._now() >= self._until:
-                    await self._is_held()
+                    await self._is_held()  # Find out the holder, for the error message.
                     break
                 if lock_file := await self._advance():
                     return lock_file
@@ -180,7 +169,8 @@ class Contender:
         if self._place.is_possible and not self._place.version:
             await self._join()
         self._woken = self._session.driver.event()
-        if self._first_in_line(self._waiters[self][0]) is not self:
+        # The flag is renewed before this test, so that a waiter who leaves right after the test still ends the pause.
+        if self._first_in_line(self._waiters[self].line) is not self:
             self._lookout.close()
             await self._pause(self._seconds_to_wait())
         elif entry := await self._place.predecessor():
@@ -195,10 +185,12 @@ class Contender:
         """Acquire the lock if it is free, and leave the queue at that instant. A replaced cluster's grant is void."""
         if self._is_stopped:
             return None
-        name, content, seconds, _ = self._terms
-        process = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
-        lock_file = LockFile(name, seconds, process if content is None else content)
-        request, breaks = lock_file.request(self._now()), self._session.servers.breaks
+        content = self._terms.content
+        if content is None:
+            content = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
+        lock_file = LockFile(self._terms.name, self._terms.lease_seconds, content)
+        request = lock_file.request(self._now())
+        breaks = self._session.servers.breaks
         if self._place.version:  # The result is the last version, so the lock has to come last.
             request = Proposal((Delete(self._place.entry), *request.commands), is_transaction=True)
         try:
@@ -211,22 +203,32 @@ class Contender:
         except NoSuchFileError:
             has_entry_expired = bool(self._place.version)
             self._place.forget()
-            # It is still this contender's turn. If requests are slow, a new entry would expire as well.
-            return await self._take() if has_entry_expired else None
+            if has_entry_expired:
+                # It is still this contender's turn. If requests are slow, a new entry would expire as well.
+                return await self._take()
+            return None
         except BadRequestError as error:
-            if not await self._may_pass(error):
+            if not await self._may_be_temporary(error):
                 raise
             await self._pause(_POLL_SECONDS)
             return None
-        return lock_file if lock_file.seconds_left(self._now()) and breaks == self._session.servers.breaks else None
+        is_same_cluster = breaks == self._session.servers.breaks
+        if is_same_cluster and lock_file.seconds_left(self._now()):
+            return lock_file
+        return None
 
-    async def _may_pass(self, refusal: BadRequestError) -> bool:
+    async def _may_be_temporary(self, refusal: BadRequestError) -> bool:
         """Return whether the lock may have been refused only because other contenders have used up a quota."""
         if isinstance(refusal, DeniedError):
             return False
         has_rivals = not self._place.version and (await self._place.entries() or await self._is_held())
-        self._refusals = 0 if has_rivals else self._refusals + 1
-        return bool(has_rivals) or (self._refusals < _REFUSALS_MAX and self._now() + 1 < self._until)
+        if has_rivals:
+            self._refusals = 0
+            return True
+        # A rival may have left between the refusal and the check above, so try a few more times.
+        self._refusals += 1
+        has_time = self._now() + 1 < self._until
+        return self._refusals < _REFUSALS_MAX and has_time
 
     async def _is_held(self) -> bool:
         """Return whether somebody holds the lock, and note who. Raises BadRequestError if the file isn't a lock."""
@@ -243,7 +245,9 @@ class Contender:
             return
         if self._lookout.name != name and not self._is_stopped:
             await self._lookout.begin(name, self._timeout_seconds())
-            return  # The file may have changed before the watch began.
+            # The file may have been deleted after the caller read it, but before the watch began. No event would report
+            # that, so the caller has to read it again. From now on, the watch sees every change.
+            return
         while self._now() < self._until and not self._is_stopped:
             if self._now() >= self._place.renew_at:
                 await self._place.renew()
@@ -267,26 +271,31 @@ class Contender:
         self._leave_line()
         if self._place.is_possible:
             await self._place.join()
-        self._waiters[self] = self._line(is_queued=self._place.is_possible), self._place.version or self._now()
+        rank = self._place.version or self._now()
+        self._waiters[self] = _Position(self._line(is_queued=self._place.is_possible), rank)
 
-    def _line(self, is_queued: bool) -> object:
-        """Identify the waiters that take turns to watch. They wake each other, so they need the same home."""
-        return self._terms.name, is_queued, self._home
+    def _line(self, *, is_queued: bool) -> _Line:
+        return _Line(self._terms.name, is_queued, self._home)
 
-    def _first_in_line(self, line: object) -> Contender | None:
-        ranks = {waiter: rank for waiter, (each, rank) in self._waiters.copy().items() if each == line}
+    def _first_in_line(self, line: _Line) -> Contender | None:
+        ranks = {waiter: position.rank for waiter, position in self._waiters.copy().items() if position.line == line}
         return min(ranks, key=ranks.__getitem__, default=None)
 
     def _leave_line(self) -> None:
-        with suppress(KeyError):
-            if first := self._first_in_line(self._waiters.pop(self)[0]):
-                self._place.pass_on(first._place)  # noqa: SLF001 - it is of this class
-                first._woken.set()  # noqa: SLF001 - it is of this class
+        """Leave this client's line, and wake the waiter that has to watch from now on."""
+        position = self._waiters.pop(self, None)
+        if position is None:
+            return
+        first = self._first_in_line(position.line)
+        if first is not None:
+            self._place.pass_on(first._place)  # noqa: SLF001 - it is of this class
+            first._woken.set()  # noqa: SLF001 - it is of this class
 
     # Requests
 
     def _call(self, request: Request) -> Awaitable[Reply]:
-        self.has_sent_change |= isinstance(request, Proposal)
+        if isinstance(request, Proposal):
+            self.has_sent_change = True
         return self._session.call_urgently(request, self._timeout_seconds())
 
     def _timeout_seconds(self) -> float:

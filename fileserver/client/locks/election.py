@@ -63,7 +63,7 @@ class Observer:
         self._is_reported = False
         self._must_read = False
         self._version = 0
-        """Changes up to this version are no news."""
+        """The version that was last read. The watch begins before that read, so it may report older changes."""
         self._unread_version = 0
         """The version of a new leader whose value hasn't been read yet. It outlasts a cancellation or an outage."""
 
@@ -107,7 +107,9 @@ class Observer:
     async def _next_state(self) -> Leader | None:
         """Wait for anything to happen, and return the leader after that."""
         if self._watcher is None:
-            return self.leader if await self._is_closed.wait(_POLL_SECONDS) else await self._read()
+            if await self._is_closed.wait(_POLL_SECONDS):
+                return self.leader
+            return await self._read()
         if self._must_read:
             return await self._read()
         if self._unread_version:
@@ -118,15 +120,18 @@ class Observer:
             self._watcher.close()
             self._watcher = None
             return self.leader
-        if change is not None and change.name == self._name and change.version > self._version:
+        if change is None:
+            return self.leader
+        if change.what == "reset":
+            self._must_read = True
+            self._version = 0  # This may be another cluster, with lower versions.
+        elif change.name == self._name and change.version > self._version:
             if change.what == "write":
                 self._unread_version = change.version
             elif change.what == "append":
                 self._must_read = True
-            else:
+            else:  # The lock was released, or has expired.
                 return None
-        elif change is not None and change.what == "reset":
-            self._must_read, self._version = True, 0  # This may be another cluster, with lower versions.
         return self.leader
 
     async def _read_new_leader(self) -> Leader | None:

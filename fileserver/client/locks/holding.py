@@ -51,8 +51,10 @@ class Holding:
     async def keep(self, on_attempt: Callable[[], None] = lambda: None) -> None:
         """Renew the lock until it is lost or `stop` is called. ``on_attempt`` is called after each attempt."""
         lock_file = self.lock_file
-        while not await self._is_stopped.wait(max(lock_file.seconds_until_renewal(self._now()), _RETRY_SECONDS)):
-            if not self.seconds_left:
+        while True:
+            pause_seconds = max(lock_file.seconds_until_renewal(self._now()), _RETRY_SECONDS)
+            is_stopped = await self._is_stopped.wait(pause_seconds)
+            if is_stopped or not self.seconds_left:
                 return
             try:
                 result = expect(int, await self._send(lock_file.request(self._now())))
@@ -71,7 +73,8 @@ class Holding:
 
     def lose(self, why: str | None = None) -> None:
         """Regard the lock as lost from now on."""
-        self._why_lost = why or self._why_lost
+        if why:
+            self._why_lost = why
         self.lock_file.end()
 
     async def release(self) -> None:

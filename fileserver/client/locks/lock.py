@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from fileserver.client.core.driver import run
 from fileserver.client.errors import LockLostError
@@ -13,7 +13,7 @@ from fileserver.client.locks.contender import Contender
 from fileserver.client.locks.election import Observer
 from fileserver.client.locks.holding import Holding
 from fileserver.client.results import Leader
-from fileserver.client.watches.watch import Following
+from fileserver.client.watches.following import Following
 
 HeldT = TypeVar("HeldT", bound="BaseHeldLock")
 
@@ -61,15 +61,20 @@ class HeldLock(BaseHeldLock):
         self._is_released = True
 
 
+class _OpenBlock(NamedTuple, Generic[HeldT]):
+    owner: int
+    held: HeldT
+
+
 class OpenBlocks(Generic[HeldT]):
     """The ``with`` statements of one lock object that haven't ended, by the thread or task that began them."""
 
     def __init__(self) -> None:
-        self._blocks: Final[list[tuple[int, HeldT]]] = []
+        self._blocks: Final[list[_OpenBlock[HeldT]]] = []
 
     def add(self, owner: int, held: HeldT) -> None:
         """Note that a block has begun. One that has released the lock early can contain another."""
-        self._blocks.append((owner, held))
+        self._blocks.append(_OpenBlock(owner, held))
 
     def end(self, owner: int) -> tuple[HeldT, bool]:
         """Return the lock of the block that is ending, and whether the same owner began it.
@@ -77,11 +82,21 @@ class OpenBlocks(Generic[HeldT]):
         Generators and exit stacks can end a block elsewhere. If it is then unclear which one, take one that no longer
         holds the lock, so that a block that still runs never loses it.
         """
-        if not (blocks := self._blocks[::-1]):
-            raise RuntimeError("this lock's block has already ended")
-        block = min(blocks, key=lambda each: (each[0] != owner, each[0] != owner and each[1].is_held))
+        block = self._ending_block(owner)
         self._blocks.remove(block)
-        return block[1], block[0] == owner
+        return block.held, block.owner == owner
+
+    def _ending_block(self, owner: int) -> _OpenBlock[HeldT]:
+        newest_first = self._blocks[::-1]
+        if not newest_first:
+            raise RuntimeError("this lock's block has already ended")
+        for block in newest_first:
+            if block.owner == owner:
+                return block
+        for block in newest_first:
+            if not block.held.is_held:
+                return block
+        return newest_first[0]
 
 
 class Lock:

@@ -14,6 +14,8 @@ from typing import Final
 from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch
 from fileserver.model.lock_marks import LOCK_MARK
 
+_LONG_AGO: Final = -math.inf
+"""Earlier than any reading of a clock. A lease that ends then isn't held."""
 RENEWALS: Final = 5
 """How often a lease is renewed in the time that it lasts."""
 
@@ -28,8 +30,8 @@ class LockFile:
         self.version = 0
         """The version of the lock's file; 0 until the lock is acquired."""
         self._holder = holder
-        self._requested_at = -math.inf
-        self._ends_at = -math.inf
+        self._requested_at = _LONG_AGO
+        self._ends_at = _LONG_AGO
 
     def seconds_left(self, now: float) -> float:
         """Return for how long nobody else can acquire the lock; 0 if it isn't held."""
@@ -37,7 +39,9 @@ class LockFile:
 
     def seconds_until_renewal(self, now: float) -> float:
         """Return when to send the next renewal; 0 if it is due."""
-        return max(self._ends_at - self.seconds + self.seconds / RENEWALS - now, 0.0)
+        began_at = self._ends_at - self.seconds
+        renew_at = began_at + self.seconds / RENEWALS
+        return max(renew_at - now, 0.0)
 
     def request(self, now: float) -> Proposal:
         """Return the request that acquires the lock, or renews it once it is acquired. Send one at a time."""
@@ -48,10 +52,11 @@ class LockFile:
 
     def granted(self, result: int) -> None:
         """Begin or extend the lease, since the last request has succeeded with this result."""
-        self.version = self.version or result
+        if not self.version:
+            self.version = result
         self._ends_at = self._requested_at + self.seconds
 
     def end(self) -> Proposal:
         """End the lease, and return the request that lets others have the lock at once."""
-        self._ends_at = -math.inf
+        self._ends_at = _LONG_AGO
         return Proposal((Delete(self.name, self.version),))

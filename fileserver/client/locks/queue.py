@@ -11,7 +11,7 @@ import re
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.messages import Reply, expect, files_in
@@ -31,6 +31,13 @@ _RENEWALS: Final = 2
 """How often an entry is renewed in the time that it lasts. Unlike a lock, it costs only time if it is lost."""
 
 
+class Entry(NamedTuple):
+    """A waiter's file. Entries sort in the order of the queue."""
+
+    version: int
+    name: bytes
+
+
 class Place:
     """One waiter's place in the queue of a lock."""
 
@@ -41,7 +48,7 @@ class Place:
         self.version = 0
         """The version of that file; 0 unless the waiter is in the queue."""
         self.renew_at = math.inf
-        """When to call `renew`, in lease time."""
+        """When to call `renew`, in lease time; never, unless the waiter is in the queue."""
         self._driver: Final = driver
         self._call: Final = call
         self._prefix: Final = lock + _INFIX
@@ -53,7 +60,8 @@ class Place:
 
     async def join(self) -> None:
         """Go to the end of the queue, unless the cluster refuses that, for example because of a quota."""
-        self.entry = self.entry or self._prefix + self._driver.random_bytes(_RANDOM_BYTES).hex().encode()
+        if not self.entry:  # After an unknown outcome the name is reused, so that no second entry blocks the queue.
+            self.entry = self._prefix + self._driver.random_bytes(_RANDOM_BYTES).hex().encode()
         renew_at = self._next_renewal()
         write = Write(self.entry, b"", self._seconds, (LOCK_MARK,))
         try:
@@ -73,7 +81,8 @@ class Place:
         except NoSuchFileError:
             self.forget()
         except VersionError:  # A copy in a standby has another version, so the waiter could wait for its own entry.
-            self.version, self.renew_at = 0, math.inf
+            self.version = 0
+            self.renew_at = math.inf
 
     async def leave(self) -> None:
         """Delete the entry, if there is one."""
@@ -84,17 +93,24 @@ class Place:
 
     def forget(self) -> None:
         """Note that the entry is gone."""
-        self.entry, self.version, self.renew_at = b"", 0, math.inf
+        self.entry = b""
+        self.version = 0
+        self.renew_at = math.inf
 
     async def predecessor(self) -> bytes | None:
         """Return the entry directly ahead of this waiter, which is the last one if it hasn't joined; None if none."""
-        if not self.is_possible or (self._front and self._front[0] == self.version):  # Nobody can get ahead later.
+        if not self.is_possible:
+            return None
+        if self._front and self._front[0] == self.version:  # Versions only grow, so the first waiter stays first.
             return None
         entries = await self.entries()
-        if ahead := [each for each in entries if each[0] < (self.version or math.inf)]:
-            return max(ahead)[1]
-        if (self.version, self.entry) in entries:
-            self._front = deque(sorted(version for version, _ in entries))
+        ahead = entries
+        if self.version:
+            ahead = [entry for entry in entries if entry.version < self.version]
+        if ahead:
+            return max(ahead).name
+        if Entry(self.version, self.entry) in entries:
+            self._front = deque(sorted(entry.version for entry in entries))
         return None
 
     def pass_on(self, successor: Place) -> None:
@@ -104,21 +120,21 @@ class Place:
             front.popleft()
             successor._front = front
 
-    async def entries(self) -> list[tuple[int, bytes]]:
-        """Return the version and the name of every entry; none if the queue can't be listed."""
-        found: list[tuple[int, bytes]] = []
+    async def entries(self) -> list[Entry]:
+        """Return every entry; none if the queue can't be listed."""
+        found: list[Entry] = []
         start = self._prefix
         with suppress(BadRequestError):
             while True:
                 files = files_in(await self._call(ListFiles(self._prefix, start, _PAGE_FILES)))
                 found += [
-                    (file.version, name)
+                    Entry(file.version, name)
                     for name, file in files
                     if file.deadline_us and _is_token(name, len(self._prefix))  # Users may have similar names.
                 ]
                 if len(files) < _PAGE_FILES:
                     break
-                start = files[-1][0]
+                start, _ = files[-1]
         return found
 
     def _next_renewal(self) -> float:

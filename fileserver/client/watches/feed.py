@@ -17,6 +17,9 @@ from fileserver.model.contents import bytes_of
 from fileserver.model.events import Amendment, Event
 from fileserver.model.files import MICROSECONDS, File, Name
 
+NEVER_CONFIRMED: Final = -math.inf
+"""Earlier than every time, so that unconfirmed data is infinitely old."""
+
 
 class Feed:
     """Turns events and boundaries into changes. It outlives connections, and ignores what a new one repeats."""
@@ -29,11 +32,12 @@ class Feed:
         """Every event up to this version was received; None until the watch has begun."""
         self.boundary = 0
         """The version that the complete transactions lead to."""
-        self.confirmed_at = -math.inf
+        self.confirmed_at = NEVER_CONFIRMED
         """The complete transactions include all that the cluster had acknowledged at this `Driver.lease_time`."""
         self.amendments: deque[Amendment] | None = None
         """Set this before the watch begins in order to get amendments. They wait here to become ``amend`` changes."""
         self.held: Event | None = None
+        """The latest event, while it is unknown whether it ends its transaction."""
         self._is_reset_due = False
 
     @property
@@ -43,12 +47,14 @@ class Feed:
 
     def add(self, event: Event) -> None:
         """Take the next event."""
-        if event.version > (self.position or 0):
-            if self.held is not None:
-                self.changes.append(watched(self.held, ends_transaction=False))
-            else:
-                self._add_amendments(event.version - 1)
-            self.held, self.position = event, event.version
+        if event.version <= (self.position or 0):  # A new connection repeats the held event.
+            return
+        if self.held is not None:
+            self.changes.append(watched(self.held, ends_transaction=False))
+        else:
+            self._add_amendments(event.version - 1)
+        self.held = event
+        self.position = event.version
 
     def advance(self, version: int) -> None:
         """Note that every event up to a version has been added."""
@@ -62,16 +68,19 @@ class Feed:
         The ``reset`` waits until then: a program looks at the files after a ``reset``, and no change may fall between
         that look and the new watch.
         """
-        self.held, self.position, self._is_reset_due = None, None, True
+        self.held = None
+        self.position = None
+        self._is_reset_due = True
 
-    def commit(self, boundary: int, confirmed_at: float = -math.inf) -> None:
+    def commit(self, boundary: int, confirmed_at: float = NEVER_CONFIRMED) -> None:
         """Note that every event up to a boundary has been added. It was the latest version at ``confirmed_at``."""
         self.advance(boundary)
         self.confirmed_at = max(self.confirmed_at, confirmed_at)
         if self.held is not None and self.held.version <= boundary:
             self.changes.append(watched(self.held, ends_transaction=True))
             self.transactions += 1
-            self.boundary, self.held = self.held.version, None  # An amendment from before it can only be a repetition.
+            self.boundary = self.held.version  # An amendment from before it can only be a repetition.
+            self.held = None
         if self.held is None:
             self._add_amendments(boundary)
             self.boundary = max(self.boundary, boundary)
@@ -80,10 +89,15 @@ class Feed:
         """Add the amendments up to a version as one transaction, except for those that a new connection repeats."""
         due = []
         while self.amendments and self.amendments[0].after <= until:
-            due += [each] if (each := self.amendments.popleft()).after >= self.boundary else []
+            amendment = self.amendments.popleft()
+            if amendment.after >= self.boundary:
+                due.append(amendment)
         for count, (_, version, deadline_us, name) in enumerate(due, 1):
-            self.changes.append(Change(version, "amend", name, b"", deadline_us // MICROSECONDS, "", count == len(due)))
-        self.transactions += bool(due)
+            seconds = deadline_us // MICROSECONDS
+            is_last = count == len(due)
+            self.changes.append(Change(version, "amend", name, expires_in_seconds=seconds, ends_transaction=is_last))
+        if due:
+            self.transactions += 1
 
     def skip_to(self, version: int, confirmed_at: float) -> None:
         """Drop the changes up to a version that the program has read, none of which are later."""
@@ -102,16 +116,28 @@ class Feed:
         ordered = sorted(files, key=lambda named: named[1].version)
         self.changes.append(Change(0, "reset", b"", ends_transaction=not ordered))
         for count, (name, file) in enumerate(ordered, 1):
-            content, is_last = bytes_of(file.content), count == len(ordered)
-            self.changes.append(Change(file.version, "write", name, content, file.exptime(0), "", is_last, file.size))
+            change = Change(
+                file.version,
+                "write",
+                name,
+                bytes_of(file.content),
+                expires_in_seconds=file.exptime(0),
+                ends_transaction=count == len(ordered),
+                size_bytes=file.size,
+            )
+            self.changes.append(change)
         self.transactions += 1
-        self.held, self.position, self.boundary, self.confirmed_at = None, version, version, confirmed_at
+        self.held = None
+        self.position = version
+        self.boundary = version
+        self.confirmed_at = confirmed_at
         self._is_reset_due = False
 
     def take(self) -> Change:
         """Remove and return the first of the `changes`."""
         change = self.changes.popleft()
-        self.transactions -= change.ends_transaction
+        if change.ends_transaction:
+            self.transactions -= 1
         return change
 
     def next_transaction(self) -> tuple[Change, ...]:

@@ -15,6 +15,7 @@ from fileserver.client.arguments import Seconds, check_version, check_wait
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, DeniedError
+from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.snapshot import NO_FILES, Snapshot, is_escaped
 from fileserver.client.watches.watch import Watcher
 
@@ -45,8 +46,11 @@ class Mirroring:
         self._prefix: Final = prefix
         self._watcher: Final = Watcher(session, prefix, None, confirm_seconds=CONFIRM_SECONDS)
         self._on_update: Final = on_update
-        self._confirmed_at = -math.inf
+        self._confirmed_at = NEVER_CONFIRMED
+        self._retry_seconds = CONFIRM_SECONDS
+        """The next pause if the `error` persists."""
         self._seen = self.snapshot
+        """The snapshot that `wait` compares with by default."""
         self._task: Task | None = None
         self._home: object = None
         """Where the task runs; None until `start` is called."""
@@ -63,7 +67,9 @@ class Mirroring:
             raise RuntimeError("a mirror can be opened only once; call mirror() again for a new one")
         driver = self._driver
         self._home = driver.home()
-        self._news, self._closing, self._ended = driver.event(), driver.event(), driver.event()
+        self._news = driver.event()
+        self._closing = driver.event()
+        self._ended = driver.event()
         self._watcher.reload()
         try:
             await self._watcher.start()
@@ -109,7 +115,9 @@ class Mirroring:
             raise RuntimeError("this mirror was opened in another event loop, or before a fork: open a new one here")
         until = self._driver.now() + check_wait("seconds", seconds)
         while True:
-            news = self._news  # Before the condition, which another thread may change.
+            # Take the flag before testing the condition. If another thread publishes in between, it sets this flag, and
+            # the wait below returns at once. In the opposite order, we would wait on the next flag and miss the update.
+            news = self._news
             if condition():
                 return True
             if self._is_closed:
@@ -120,7 +128,7 @@ class Mirroring:
                 return condition()
 
     async def _follow(self) -> None:
-        retry_seconds = CONFIRM_SECONDS
+        """Publish changes until the mirror is closed. After an error, pause and load all files again."""
         try:
             while not self._is_closed:
                 try:
@@ -129,12 +137,7 @@ class Mirroring:
                     continue
                 except Exception as error:  # noqa: BLE001 - nobody else could handle it; waits raise it
                     self._publish()
-                    if self._is_unwatchable(error):
-                        pause_seconds = max(CONFIRM_SECONDS, _POLL_PAUSE_FACTOR * self._watcher.load_seconds)
-                    else:
-                        pause_seconds = retry_seconds if self.error else CONFIRM_SECONDS
-                        retry_seconds = min(2 * pause_seconds, _RETRY_SECONDS_MAX)
-                        self._fail(error)
+                    pause_seconds = self._handle_error(error)
                 self._watcher.reload()
                 await self._closing.wait(pause_seconds)
         finally:  # An asyncio program that ends cancels all tasks, so this can come without `close`.
@@ -142,6 +145,15 @@ class Mirroring:
             self._watcher.close()
             self._announce()
             self._ended.set()
+
+    def _handle_error(self, error: Exception) -> float:
+        """Report an error unless it only means that the mirror has to poll. Return how long to pause."""
+        if self._is_unwatchable(error):
+            return max(CONFIRM_SECONDS, _POLL_PAUSE_FACTOR * self._watcher.load_seconds)
+        pause_seconds = CONFIRM_SECONDS if self.error is None else self._retry_seconds
+        self._retry_seconds = min(2 * pause_seconds, _RETRY_SECONDS_MAX)
+        self._fail(error)
+        return pause_seconds
 
     def _is_unwatchable(self, error: BaseException) -> bool:
         """Return whether the files could be loaded, but the cluster keeps no history."""
@@ -154,7 +166,10 @@ class Mirroring:
             changes = [change for _ in range(feed.transactions) for change in feed.take_transaction()]
             snapshot = self.snapshot.updated(changes, feed.boundary)
             self._on_update(snapshot)
-            self.snapshot, self.error, self._confirmed_at = snapshot, None, feed.confirmed_at
+            # The snapshot goes first, so that another thread never sees the new age with the old files.
+            self.snapshot = snapshot
+            self.error = None
+            self._confirmed_at = feed.confirmed_at
             self._announce()
         self._confirmed_at = feed.confirmed_at
 
@@ -165,6 +180,7 @@ class Mirroring:
         self._announce()
 
     def _announce(self) -> None:
+        """Wake all waiters. A flag can be set only once, so later ones get a new flag."""
         news, self._news = self._news, self._driver.event()
         news.set()
 
@@ -188,6 +204,8 @@ class _MirrorBase(Mapping[str, bytes]):
         return f"<{type(self).__name__} of {len(files)} files at version {files.version}>"
 
     def _show(self, snapshot: Snapshot) -> None:
+        # Other threads read `_files` without a lock. They use the immutable snapshot while the dictionary is updated in
+        # place, so that they don't see half of a transaction.
         files = self._files
         self._snapshot = self._files = snapshot
         self._files = snapshot.bring_up_to_date(files, self._core.snapshot)

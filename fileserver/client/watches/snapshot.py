@@ -73,24 +73,41 @@ class Snapshot(Mapping[str, bytes]):
         pieces: dict[str, list[bytes]] = {}  # Empty for a file that is gone.
         for change in changes:
             name = change.text_name
-            if change.what == "reset":
-                base, pieces = NO_FILES, {}
-            elif change.what != "append":
-                pieces[name] = [change.content] if change.what == "write" else []
-            elif name in pieces:
-                pieces[name].append(change.content)
-            else:
-                pieces[name] = [base.get(name, b""), change.content]
+            match change.what:
+                case "reset":
+                    base = NO_FILES
+                    pieces = {}
+                case "write":
+                    pieces[name] = [change.content]
+                case "append" if name in pieces:
+                    pieces[name].append(change.content)
+                case "append":
+                    pieces[name] = [base.get(name, b""), change.content]
+                case _:
+                    pieces[name] = []
         contents = {name: b"".join(each) if each else None for name, each in pieces.items()}
         if base is not self:
             files = {name: content for name, content in contents.items() if content is not None}
             if files != self._merged():
                 return Snapshot(version, files, {}, len(files))
-        elif differences := {name: content for name, content in contents.items() if content != self.get(name)}:
-            count = self._count + sum((content is not None) - (name in self) for name, content in differences.items())
-            result = Snapshot(version, self._shared, self._recent | differences, count)
-            return result if len(result._recent) <= 2 * isqrt(count) else Snapshot(version, result._merged(), {}, count)
+        else:
+            differences = {name: content for name, content in contents.items() if content != self.get(name)}
+            if differences:
+                return self._with_differences(differences, version)
+        # No file has changed. Sharing `_recent` tells `has_changed_since` so.
         return Snapshot(version, self._shared, self._recent, self._count)
+
+    def _with_differences(self, differences: dict[str, bytes | None], version: int) -> Snapshot:
+        count = self._count
+        for name, content in differences.items():
+            if content is None:
+                count -= 1
+            elif name not in self:
+                count += 1
+        result = Snapshot(version, self._shared, self._recent | differences, count)
+        if len(result._recent) > 2 * isqrt(count):
+            return Snapshot(version, result._merged(), {}, count)
+        return result
 
     def bring_up_to_date(self, files: dict[str, bytes], earlier: Snapshot) -> dict[str, bytes]:
         """Return these files as a dictionary. To save time, reuse ``files``, which has those of an earlier snapshot."""

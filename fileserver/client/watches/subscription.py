@@ -42,7 +42,8 @@ class Dialogue:
     def __init__(self, driver: Driver, connection: Connection, patience_seconds: float) -> None:
         """``patience_seconds`` is how long the server may be silent when it owes a reply."""
         self.connection: Final = connection
-        self.expected: Final[deque[tuple[Request, Callable[[Item], object]]]] = deque()
+        self.expected: Final[deque[Callable[[Item], object]]] = deque()
+        """The callback for each reply that the server owes, oldest first."""
         self._now: Final = driver.now
         self._patience_seconds: Final = patience_seconds
         self._unsent: Final[list[bytes]] = []
@@ -53,7 +54,7 @@ class Dialogue:
     def request(self, request: Request, on_reply: Callable[[Item], object]) -> None:
         """Have the next `exchange` send a request."""
         self._unsent.extend(encode(request))
-        self.expected.append((request, on_reply))
+        self.expected.append(on_reply)
 
     async def exchange(self, until: float, idle_until: float) -> bool:
         """Send the requests, and return whether bytes arrive in time. ``idle_until`` applies if no reply is owed."""
@@ -63,7 +64,8 @@ class Dialogue:
         if self._unsent:
             self._is_sending = True
             await stream.send(self._unsent, self._patience_seconds)
-            self._is_sending, self._heard_at = False, self._now()
+            self._is_sending = False
+            self._heard_at = self._now()
             self._unsent.clear()
         limit = self._heard_at + self._patience_seconds if self.expected else idle_until
         try:
@@ -88,7 +90,9 @@ class Subscription:
         self._checked_at = self._status_at = session.driver.now()
         self._asked_at = session.driver.lease_time()
         """When the last check began. Its reply proves that the feed had every change up to then."""
-        query = Watch(feed.resume_after, prefix, with_content, True, with_amendments=feed.amendments is not None)
+        query = Watch(
+            feed.resume_after, prefix, with_content, with_commits=True, with_amendments=feed.amendments is not None
+        )
         dialogue.request(query, self._on_watching)
 
     def close(self) -> None:
@@ -102,9 +106,11 @@ class Subscription:
 
         Raises AttemptError and ClientError, after which the connection is useless.
         """
-        stream, driver = self.connection.stream, self._session.driver
+        stream = self.connection.stream
+        driver = self._session.driver
         if not self._dialogue.expected and driver.now() >= self._checked_at + check_seconds:
-            self._checked_at, self._asked_at = driver.now(), driver.lease_time()
+            self._checked_at = driver.now()
+            self._asked_at = driver.lease_time()
             self._check()
         if not await self._dialogue.exchange(until, self._checked_at + check_seconds):
             return driver.now() < until
@@ -120,7 +126,8 @@ class Subscription:
             successful(item, self.connection.server)
             if not expected:
                 raise ProtocolError(f"expected an event, got {type(item).__name__}")
-            expected.popleft()[1](item)
+            on_reply = expected.popleft()
+            on_reply(item)
 
     def _on_watching(self, reply: Item) -> None:
         self._feed.advance(expect(Watching, reply).after)

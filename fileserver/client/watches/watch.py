@@ -8,27 +8,26 @@ on another server if its own one fails (:mod:`~fileserver.client.watches.subscri
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Final, Self, TypeVar
+from typing import Final
 
 from fileserver.client.arguments import Seconds, check_version, check_wait, encode_prefix
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
-from fileserver.client.core.driver import Driver, run
+from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError, LateReplyError
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.results import Change
-from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.watches.feed import Feed
+from fileserver.client.watches.following import AsyncFollowing, Following
 from fileserver.client.watches.subscription import Dialogue, Stage, Subscription
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead
 
-T = TypeVar("T")
 SILENCE_SECONDS = 3.0
 """How often to find out whether the server still works."""
 _PATIENCE_SECONDS = 1.0
@@ -37,7 +36,6 @@ _PATIENCE_SECONDS_MAX = 20.0
 _RECONNECT_SECONDS_MIN = 2.0
 """Try for at least this time to reach a server, even if the caller wants to wait less."""
 _PAUSE_SECONDS = 0.5
-_ENTERED_AGAIN: Final = "this watch was closed at the end of its block: ask the client for a new one"
 
 
 class Watcher:
@@ -94,14 +92,19 @@ class Watcher:
 
     async def wait(self, seconds: Seconds = math.inf) -> Change | None:
         """Return the next change; None if there is none within this time, or if the watch was closed."""
-        return self.feed.take() if await self._wait_until(lambda: self.feed.changes, seconds) else None
+        if await self._wait_until(lambda: self.feed.changes, seconds):
+            return self.feed.take()
+        return None
 
     async def wait_for_transaction(self, seconds: Seconds = math.inf) -> tuple[Change, ...] | None:
         """Return the changes up to the next one that ends a transaction. Otherwise this is like `wait`."""
-        return self.feed.take_transaction() if await self._wait_until(lambda: self.feed.transactions, seconds) else None
+        if await self._wait_until(lambda: self.feed.transactions, seconds):
+            return self.feed.take_transaction()
+        return None
 
     async def _wait_until(self, condition: Callable[[], object], seconds: Seconds) -> bool:
-        until, has_time = self._now() + check_wait("seconds", seconds), True
+        until = self._now() + check_wait("seconds", seconds)
+        has_time = True
         while has_time and not condition() and not self._is_closed:
             has_time = await self.receive(until)
         return bool(condition()) and not self._is_closed
@@ -117,18 +120,19 @@ class Watcher:
             await self._connect(max(until - self._now(), _RECONNECT_SECONDS_MIN))
         except GoneError:
             self.reload()
-        except AttemptError as failure:
+        except AttemptError as failure:  # The next call resumes on another server.
             assert subscription is not None, "the session deals with failures while connecting"
             if not self._is_closed:
                 self._session.servers.avoid(subscription.connection)
             if failure.redirect is not None:
                 self._session.servers.learn_redirect(failure.redirect)
-        except NotAppliedError:
+        except NotAppliedError:  # No server is available. Unlike a request, a watch never gives up.
             await self.driver.sleep(min(_PAUSE_SECONDS, max(until - self._now(), 0)))
             return self._now() < until
         return True
 
     async def _receive(self, subscription: Subscription, until: float) -> bool:
+        """Receive on one connection, and adapt the timeout to the server's speed. Disconnect after an error."""
         was_proven = subscription.stage is Stage.PROVEN
         try:
             has_time = await subscription.receive(until, min(SILENCE_SECONDS, self._confirm_seconds))
@@ -142,7 +146,11 @@ class Watcher:
         return has_time
 
     async def _connect(self, timeout_seconds: float | None) -> None:
-        """Begin the watch on any server."""
+        """Begin the watch on any server.
+
+        Another thread or task may call `close` meanwhile, and find no subscription to close yet. So this checks again
+        at the end.
+        """
         call = Call(queries.Watch())
         call.takes_idle = False
         try:
@@ -157,7 +165,9 @@ class Watcher:
         if self._is_closed:
             connection.close()
             return
-        self.is_loaded &= self.replacements == connection.replacements or self.feed.resume_after is None
+        is_other_cluster = self.replacements != connection.replacements
+        if is_other_cluster and self.feed.resume_after is not None:
+            self.is_loaded = False  # The new cluster may lack changes that the program has seen.
         self.replacements = connection.replacements
         if not self.is_loaded:
             await self._load_files(connection)
@@ -168,7 +178,8 @@ class Watcher:
             await self._receive(subscription, math.inf)
 
     async def _load_files(self, connection: Connection) -> None:
-        session, asked_at = self._session, self.driver.lease_time()
+        session = self._session
+        asked_at = self.driver.lease_time()
         if not self._with_content:
             self.feed.restart()
             self.is_loaded = True
@@ -177,36 +188,13 @@ class Watcher:
         reply = await connection.request(queries.Dump(self._prefix), silence_seconds, session.timeout_seconds)
         head, *pages = expect(list, reply)
         self.feed.reset(files_in(pages), expect(DumpHead, head).version, asked_at)
-        self.is_loaded, self.load_seconds = True, session.driver.lease_time() - asked_at
+        self.is_loaded = True
+        self.load_seconds = session.driver.lease_time() - asked_at
 
     def _disconnect(self) -> None:
         subscription, self._subscription = self._subscription, None
         if subscription is not None:
             subscription.close()
-
-
-class Following:
-    """What blocking watches of files and of leaders share: how they end."""
-
-    def __init__(self, stop: Callable[[], None]) -> None:
-        self._stop: Final = stop
-        self._has_exited = False
-
-    def __enter__(self) -> Self:
-        if self._has_exited:
-            raise RuntimeError(_ENTERED_AGAIN)
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._has_exited = True
-        self.close()
-
-    def __del__(self) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """End the watch. If a thread is waiting for it, that thread gets nothing more."""
-        self._stop()
 
 
 class Watch(Following, Iterator[Change]):
@@ -238,63 +226,6 @@ class Watch(Following, Iterator[Change]):
     def transactions(self) -> Iterator[tuple[Change, ...]]:
         """Iterate over whole transactions."""
         return iter(self.wait_for_transaction, None)
-
-
-class AsyncFollowing:
-    """What async watches of files and of leaders share: how they begin and end, and that one task waits at a time."""
-
-    def __init__(self, driver: Driver, start: Callable[[], Awaitable[None]], stop: Callable[[], None]) -> None:
-        self._start: Final = start
-        self._stop: Final = stop
-        self._reader: Final = SingleReader(driver, "watch")
-        self._driver: Final = driver
-        self._home: object = None
-        """Where the watch was used last."""
-        self._has_begun = False
-        self._has_exited = False
-        self._may_begin_late = False
-
-    @property
-    def is_at_home(self) -> bool:
-        """Whether the caller runs in the event loop that uses the watch."""
-        return self._home == self._driver.home()
-
-    async def __aenter__(self) -> Self:
-        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
-        if self._has_exited:
-            raise RuntimeError(_ENTERED_AGAIN)
-        with self._reader:
-            self._home = self._driver.home()
-            if not self._has_begun:
-                await self._start()
-                self._has_begun = True
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
-        self._has_exited = True
-
-    def __aiter__(self) -> Self:
-        self._may_begin_late = True
-        return self
-
-    def __del__(self) -> None:
-        self._stop()
-
-    async def close(self) -> None:
-        """End the watch. If a task is waiting for it, that task gets nothing more."""
-        self._reader.check_loop()
-        self._stop()
-        self._has_begun = True
-
-    async def _step(self, wait: Callable[[], Awaitable[T]]) -> T:
-        if not self._has_begun:
-            if not self._may_begin_late:  # The caller expects the changes since `watch()`, which are lost.
-                raise RuntimeError("the watch hasn't begun: use it in `async with`")
-            await self.__aenter__()
-        with self._reader:
-            self._home = self._driver.home()
-            return await wait()
 
 
 class AsyncWatch(AsyncFollowing):
