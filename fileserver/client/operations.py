@@ -114,7 +114,10 @@ class Operations:
     ) -> File:
         """Return a file with its content; with ``version``, as that change left it."""
         query = _read_query(name, version, offset, length)
-        reply = await (self.session.call(query) if at is None else self._send_at(self.session.call, query, at))
+        if at is None:
+            reply = await self.session.call(query)
+        else:
+            reply = await self._send_at(self.session.call, query, at)
         file = reply.file if isinstance(reply, Excerpt) else expect(Contents, reply).file
         content = reply.content if isinstance(reply, Excerpt) else file.content
         return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(content))
@@ -132,12 +135,16 @@ class Operations:
         """Write a file's content to a binary file object, in constant memory, and return the file without it."""
         query = _read_query(name, version, offset, length)
         send = partial(download, self.session, file=file)
-        found = await (send(query) if at is None else self._send_at(send, query, at))
+        if at is None:
+            found = await send(query)
+        else:
+            found = await self._send_at(send, query, at)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
 
     async def exists(self, name: bytes | str) -> bool:
         """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""
-        if (encoded := encode_name(name)).endswith(b"/") and await self.list(encoded, limit=1):
+        encoded = encode_name(name)
+        if encoded.endswith(b"/") and await self.list(encoded, limit=1):
             return True
         try:  # A listing silently leaves out what the user may not read, whereas this raises DeniedError.
             await self.session.call(Stat(encoded))
@@ -226,7 +233,10 @@ class Operations:
     async def info(self, name: bytes | str, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
         query = Info(encode_name(name))
-        reply = await (self.session.call(query) if at is None else self._send_at(self.session.call, query, at))
+        if at is None:
+            reply = await self.session.call(query)
+        else:
+            reply = await self._send_at(self.session.call, query, at)
         details = expect(Details, reply)
         return described(details.name, details.file)
 
@@ -236,7 +246,8 @@ class Operations:
         """Return a link to a file that works without signing in."""
         from fileserver.client.access.links import make_link  # noqa: PLC0415 - it takes time, and few need it
 
-        seconds, host = whole_seconds("expires_in_seconds", expires_in_seconds), self.session.servers.addresses[0].host
+        seconds = whole_seconds("expires_in_seconds", expires_in_seconds)
+        host = self.session.servers.addresses[0].host
         return await make_link(self.session.call, encode_name(name), seconds, endpoint, host)
 
     async def dir(
@@ -276,12 +287,15 @@ class Operations:
             except NoSuchFileError:
                 file = files.File(0, 0, 0, b"")
             content = function(bytes_of(file.content))
-            seconds, attributes = file.exptime(0), dict(files.after_edit(file.attributes))
+            seconds = file.exptime(0)
+            attributes = dict(files.after_edit(file.attributes))
             with suppress(VersionError, NoSuchFileError):
                 # `cas` rounds the time to live up, so a counter that changes every second would never expire.
-                if seconds and file.size <= len(encoded := encode_content(content)) <= PIECE_BYTES:
-                    commands = Check(encode_name(name), file.version), patch_command(name, 0, encoded)
-                    return expect(int, await self.session.call(Proposal(commands, is_transaction=True)))
+                if seconds:
+                    encoded = encode_content(content)
+                    if file.size <= len(encoded) <= PIECE_BYTES:
+                        commands = Check(encode_name(name), file.version), patch_command(name, 0, encoded)
+                        return expect(int, await self.session.call(Proposal(commands, is_transaction=True)))
                 return await self.cas(name, file.version, content, expires_in_seconds=seconds, attributes=attributes)
 
     async def log(
@@ -330,7 +344,7 @@ class Operations:
 
     async def revert(self, name: bytes | str, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version."""
-        from fileserver.client.history.reverting import revert_version  # noqa: PLC0415 - few programs need it
+        from fileserver.client.reverting import revert_version  # noqa: PLC0415 - few programs need it
 
         encoded = encode_name(name)
         try:
@@ -376,9 +390,13 @@ class Operations:
     async def _list(
         self, query: ListFiles, after: bytes | str, limit: int | None, at: When | None, skips_unknown: bool
     ) -> Sequence[tuple[bytes, files.File]]:
-        start, limit = encode_prefix(after), None if limit is None else check_count("limit", limit)
-        # A server begins with the name ``start`` itself, so one more file may be needed.
-        query = replace(query, start=start, limit=limit and min(limit + bool(start), VERSION_MAX))
+        start = encode_prefix(after)
+        if limit is not None:
+            limit = check_count("limit", limit)
+        asked = limit
+        if limit and start:  # A server begins with the name ``start`` itself, so one more file may be needed.
+            asked = min(limit + 1, VERSION_MAX)
+        query = replace(query, start=start, limit=asked)
         if at is None:
             listed = files_in(await self.session.call(query))
         elif skips_unknown:
@@ -388,7 +406,7 @@ class Operations:
             async with explaining_gaps(self.session, query.prefix, at, is_prefix=True):
                 version = await version_at(self.session, query.prefix, at, is_prefix=True)
                 listed = files_in(await self.session.call(replace(query, at=version, with_details=True)))
-        return [each for each in listed if each[0] != start][:limit]
+        return [(name, file) for name, file in listed if name != start][:limit]
 
     async def _send_at(self, send: Callable[[_FileQuery], Awaitable[T]], query: _FileQuery, at: When) -> T:
         """Send a query about a file as it was at an instant, and explain a GoneError."""
@@ -429,7 +447,9 @@ def _inline(content: Content | Readable) -> Content:
 
 
 def _read_query(name: bytes | str, version: int | None, offset: int, length: int | None) -> Read | ReadRange:
-    encoded, version = encode_name(name), None if version is None else check_version(version)
+    encoded = encode_name(name)
+    if version is not None:
+        version = check_version(version)
     if offset == 0 and length is None:
         return Read(encoded, version)
     count = VERSION_MAX if length is None else check_count("length", length)

@@ -9,7 +9,7 @@ import pytest
 pytestmark = pytest.mark.full
 
 PACKAGE = Path(__file__).resolve().parents[2] / "fileserver"
-COMMANDS = ("cli", "backup", "client/sync", "client/history", "gateway/rest")
+COMMANDS = ("cli", "backup", "client/sync", "client/history", "client/reverting", "gateway/rest")
 REQUESTS = {"ListFiles", "Dump", "DeleteAll", "RenameAll", "RevertAll", "dump_of", "list_known"}
 METHODS = {"list", "scan", "dir", "dump", "mirror", "delete_all", "rename_all"}
 NOT_CLIENTS = {"directory", "json", "users", "quotas"}
@@ -76,7 +76,7 @@ def test_commands_get_their_files_from_select():
     found = {
         f"{path.relative_to(PACKAGE)}:{name}"
         for folder in COMMANDS
-        for path in (PACKAGE / folder).rglob("*.py")
+        for path in (*(PACKAGE / folder).rglob("*.py"), *PACKAGE.glob(f"{folder}.py"))
         for name in bypasses_in(path.read_text())
     }
     known = SHOW_EVERY_FILE | DO_AS_TOLD | SAVE_EVERYTHING | ASK_FOR_KINDS

@@ -1,1 +1,1 @@
-"""Earlier versions of files: instants, reverts and purges."""
+"""Earlier versions of files: instants, former names, purges, and the checks before a revert."""

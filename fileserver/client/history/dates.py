@@ -50,7 +50,8 @@ def parse_date(text: str, *, needs_zone: bool = False) -> datetime | None:
         return None
     fields = {key: it for key, it in match.groupdict().items() if it}
     try:
-        named = _zone(name := fields.get("zone", ""))
+        name = fields.get("zone", "")
+        named = _zone(name)
         zone = time.fromisoformat(f"00:00{fields['offset']}").tzinfo if "offset" in fields else named
         if zone is None and needs_zone:
             return None
@@ -76,7 +77,8 @@ def parse_date(text: str, *, needs_zone: bool = False) -> datetime | None:
 
 def _day(fields: Mapping[str, str], zone: tzinfo | None) -> date:
     if "year" not in fields:
-        return datetime.now(zone).date() - timedelta(days="yesterday" in fields)
+        today = datetime.now(zone).date()
+        return today - timedelta(days=1) if "yesterday" in fields else today
     month = int(fields["month"]) if fields["month"].isdigit() else _place_of(fields["month"], _MONTHS) + 1
     day = date(int(fields["year"]), month, int(fields["day"]))
     if "weekday" in fields and _place_of(fields["weekday"], _WEEKDAYS) != day.weekday():

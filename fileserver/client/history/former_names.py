@@ -12,13 +12,14 @@ from itertools import dropwhile, islice, takewhile
 from os.path import basename
 from typing import Final
 
-from fileserver.client.client import Client
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
-from fileserver.client.session import run, versions_in
+from fileserver.client.session import Session, expect, run, versions_in
+from fileserver.model.answers import EventPage
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions, ListVersions
+from fileserver.model.queries import ListAllVersions, ListVersions, Log
 
 _SEARCHED_MAX: Final = 5000
 """How many kept versions one search looks at."""
@@ -34,42 +35,43 @@ def last_rename(versions: Sequence[Version]) -> Version | None:
     return next((each for each in reversed(renamed) if each.file.renamed_us == renamed[0].file.renamed_us), None)
 
 
-def former_name(client: Client, renamed: Version) -> bytes | None:
+def former_name(session: Session, renamed: Version) -> bytes | None:
     """Return the name from which a version was renamed; None if that isn't certain."""
     with suppress(ClientError):
-        return _among_kept(client, renamed) or _in_history(client, renamed)
+        return _among_kept(session, renamed) or _in_history(session, renamed)
     return None
 
 
-def former_name_outside(client: Client, folder: bytes) -> bytes | None:
+def former_name_outside(session: Session, folder: bytes) -> bytes | None:
     """Return a name outside a folder that still has versions of a file which was moved into the folder."""
     if is_too_long(folder):
         return None
     with suppress(DeniedError):
-        versions = versions_in(run(client.session.call(ListAllVersions(_SEARCHED_VERSIONS_MAX, prefix=folder))))
+        versions = versions_in(run(session.call(ListAllVersions(_SEARCHED_VERSIONS_MAX, prefix=folder))))
         # The files of one rename share its date, and the oldest version with that date is the rename's own.
         renames = {each.file.renamed_us: each for each in versions if each.file.renamed_us}
         for renamed in islice(renames.values(), _SEARCHED_RENAMES_MAX):
-            former = former_name(client, renamed)
-            if former and not former.startswith(folder) and earlier_versions(client, former):
+            former = former_name(session, renamed)
+            if former and not former.startswith(folder) and earlier_versions(session, former):
                 return former
     return None
 
 
-def earlier_versions(client: Client, name: bytes) -> int:
+def earlier_versions(session: Session, name: bytes) -> int:
     """Count a file's earlier versions and deletions. A purge itself doesn't count those in the history."""
     with suppress(NoSuchFileError, DeniedError):
-        versions = versions_in(run(client.session.call(ListVersions(name))))
+        versions = versions_in(run(session.call(ListVersions(name))))
         return sum(each.kind is not VersionKind.CURRENT for each in versions)
     return 0
 
 
-def _among_kept(client: Client, renamed: Version) -> bytes | None:
+def _among_kept(session: Session, renamed: Version) -> bytes | None:
     """Search the file's folder, and then ever wider folders."""
-    folder, wanted = renamed.name, (renamed.file.identity, renamed.file.renamed_us)
+    folder = renamed.name
+    wanted = (renamed.file.identity, renamed.file.renamed_us)
     while folder:
         folder = folder[: folder.rfind(b"/", 0, -1) + 1]
-        listed = versions_in(run(client.session.call(ListAllVersions(_SEARCHED_MAX, prefix=folder))))
+        listed = versions_in(run(session.call(ListAllVersions(_SEARCHED_MAX, prefix=folder))))
         for each in listed:
             if each.id < renamed.id and (each.file.identity, each.replaced_us) == wanted:
                 return each.name
@@ -78,10 +80,12 @@ def _among_kept(client: Client, renamed: Version) -> bytes | None:
     return None
 
 
-def _in_history(client: Client, renamed: Version) -> bytes | None:
-    changes = client.log(since=renamed.id, until=renamed.id + BY_PREFIX_FILES_MAX)
-    following = dropwhile(lambda each: each.what == "write", changes)
-    deletions = [*takewhile(lambda each: each.what == "delete", following)]
+def _in_history(session: Session, renamed: Version) -> bytes | None:
+    log = Log(renamed.id, renamed.id + BY_PREFIX_FILES_MAX, b"")
+    pages = expect(list, run(session.call(log)))
+    events = [event for page in pages for event in expect(EventPage, page).events]
+    following = dropwhile(lambda event: event.kind == EventKind.WRITE, events)
+    deletions = [*takewhile(lambda event: event.kind == EventKind.DELETE, following)]
     if [each.version for each in deletions] != [renamed.id + 1]:  # A whole folder may have been renamed.
         deletions = [each for each in deletions if basename(each.name) == basename(renamed.name)]
     return deletions[0].name if len(deletions) == 1 else None

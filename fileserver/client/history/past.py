@@ -62,15 +62,20 @@ async def find_instant(session: AnySession, name: Name, at: When, *, is_prefix: 
         try:
             return await _ask(session, name, when, is_prefix=is_prefix)
         except GoneError:
-            if partly and is_prefix and (instant := await _ask_partly(session, name, when)):
-                return instant
+            if partly and is_prefix:
+                instant = await _ask_partly(session, name, when)
+                if instant is not None:
+                    return instant
             raise
 
 
 async def version_at(session: AnySession, name: Name, at: When, *, is_prefix: bool) -> int:
     """Return the version to send for an instant. Only a date takes a request."""
     when = check_when(at)
-    return when if isinstance(when, int) else (await find_instant(session, name, when, is_prefix=is_prefix)).version
+    if isinstance(when, int):
+        return when
+    instant = await find_instant(session, name, when, is_prefix=is_prefix)
+    return instant.version
 
 
 async def _own_skew(session: AnySession) -> timedelta:
@@ -79,7 +84,8 @@ async def _own_skew(session: AnySession) -> timedelta:
 
     before = datetime.now(UTC)
     text = status_in(await session.call(GetStatus())).date
-    after, tolerance = datetime.now(UTC), timedelta(microseconds=TOLERANCE_US)
+    after = datetime.now(UTC)
+    tolerance = timedelta(microseconds=TOLERANCE_US)
     date = datetime.fromisoformat(text) if text else before
     return timedelta() if before - tolerance <= date <= after + tolerance else after - date
 
@@ -165,7 +171,8 @@ async def explaining_gaps(session: AnySession, name: Name, at: When, *, is_prefi
 async def _explained(
     session: AnySession, name: Name, error: GoneError, unknown: Unknown, *, is_prefix: bool
 ) -> UnknownPastError:
-    subject, since = name.decode("utf-8", "replace") or "the top folder", None
+    subject = name.decode("utf-8", "replace") or "the top folder"
+    since = None
     if await has_rule(session, name):
         since = Instant(error.version, None)
         with suppress(GoneError):  # More versions may have been removed in the meantime.
@@ -175,14 +182,18 @@ async def _explained(
             more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
             text += f", or use --skip-unknown to leave out what isn't known: {', '.join(texts[:NAMED_MAX])}{more}"
     else:
-        folder = name if is_prefix else name[: name.rfind(b"/") + 1] or name
+        folder = name
+        if not is_prefix and b"/" in name:
+            folder = name[: name.rfind(b"/") + 1]
         command = f"bin/fs keep {shlex.quote(folder.decode('utf-8', 'replace'))} --days 30"
         text = (
             f"no rule keeps the versions of {subject}, so it is known only as it is now, from version "
             f"{error.version} on; to keep them in future, run {command}"
         )
     explained = UnknownPastError(text, error.version, since)
-    explained.error, explained.name, explained.unknown = error.error, name.decode("utf-8", "replace"), unknown
+    explained.error = error.error
+    explained.name = name.decode("utf-8", "replace")
+    explained.unknown = unknown
     return explained
 
 
@@ -194,13 +205,21 @@ async def has_rule(session: AnySession, name: Name) -> bool:
 def leave_out_command(prefix: Name, rules: Sequence[KeepRule]) -> SetRule:
     """Return the command that suspends keeping for a prefix. Raises NoSuchFileError if no rule covers the prefix."""
     covering = [rule for rule in rules if prefix.startswith(rule.prefix)]
-    if not (in_force := max((rule for rule in covering if rule.state is not RuleState.ENDED), default=None)):
+    in_force = max((rule for rule in covering if rule.state is not RuleState.ENDED), default=None)
+    if in_force is None:
         raise NoSuchFileError(f"no rule covers {prefix.decode('utf-8', 'replace')!r}, so nothing is kept there")
     # No version may go sooner than before. Ended rules still limit what they have kept.
-    limits = [(rule.age_us, rule.versions) for rule in covering if rule >= in_force]
-    age_us, versions = (max(each) if all(each) else 0 for each in zip(*limits, strict=True))
-    # Without any limit, tombstones would pile up.
-    return SetRule(prefix, int(RuleState.SUSPENDED), age_us if age_us or versions else AGE_US_MAX, versions)
+    limiting = [rule for rule in covering if rule >= in_force]
+    age_us = _loosest([rule.age_us for rule in limiting])
+    versions = _loosest([rule.versions for rule in limiting])
+    if not age_us and not versions:  # Without any limit, tombstones would pile up.
+        age_us = AGE_US_MAX
+    return SetRule(prefix, int(RuleState.SUSPENDED), age_us, versions)
+
+
+def _loosest(limits: Sequence[int]) -> int:
+    """Return the limit that keeps most. 0 means no limit."""
+    return 0 if 0 in limits else max(limits)
 
 
 async def locate(session: AnySession, name: Name, at: When, *, prefers_folder: bool, skips_unknown: bool) -> Located:
@@ -208,11 +227,15 @@ async def locate(session: AnySession, name: Name, at: When, *, prefers_folder: b
 
     A folder may be only partly known, so use `list_known` and `check_known` for its files.
     """
-    when, folder = check_when(at), name if is_folder_name(name) else name + b"/"
+    when = check_when(at)
+    folder = name if is_folder_name(name) else name + b"/"
     try:
         return await _locate_known(session, name, when, prefers_folder=prefers_folder)
     except UnknownPastError as error:
-        if (error.known_since or skips_unknown) and (instant := await _ask_partly(session, folder, when)):
+        if not error.known_since and not skips_unknown:
+            raise
+        instant = await _ask_partly(session, folder, when)
+        if instant is not None:
             has_files = bool(await list_known(session, ListFiles(folder, limit=1), instant.version))
             if has_files or instant.unknown.names or folder == name:
                 return Located(folder, instant, existed=has_files or bool(instant.unknown))
@@ -233,7 +256,10 @@ async def _locate_known(session: AnySession, name: Name, when: int | datetime, *
                 return Located(each, instant, existed=True)
             absent.append(Located(each, instant, existed=False))
         except UnknownPastError as error:
-            (gaps if error.known_since else others).append(error)
+            if error.known_since:
+                gaps.append(error)
+            else:
+                others.append(error)
         except DeniedError as error:
             others.append(error)
     if gaps:
@@ -245,7 +271,9 @@ async def _locate_known(session: AnySession, name: Name, when: int | datetime, *
     if len(unruled) > 1:  # The error suggests a rule, which should be for what the name is now.
         is_folder = bool(files_in(await session.call(ListFiles(name + b"/", limit=1))))
         raise next(error for error in unruled if error.name.endswith("/") is is_folder)
-    raise (unruled or others)[0]
+    if unruled:
+        raise unruled[0]
+    raise others[0]
 
 
 async def _existed(session: AnySession, name: Name, version: int) -> bool:

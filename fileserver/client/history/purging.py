@@ -34,5 +34,6 @@ async def purge_fully(
         return 1
     total = count = expect(int, await change(command))
     while count == PURGED_AT_ONCE:
-        total += (count := expect(int, await change(command)))
+        count = expect(int, await change(command))
+        total += count
     return total

@@ -195,9 +195,9 @@ def _note_on_rename(client: Client, name: bytes) -> str | None:
     """Return a warning if a file has versions under an earlier name, which a purge doesn't reach."""
     with suppress(NoSuchFileError, DeniedError):
         if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name))))):
-            if (former := former_name(client, renamed)) is None:
+            if (former := former_name(client.session, renamed)) is None:
                 return "warning: the file was renamed, and versions under its old name stay until you purge that name"
-            if earlier_versions(client, former):
+            if earlier_versions(client.session, former):
                 command = command_line("purge", text := shown(former.decode(), sys.stderr))
                 return f"warning: the file was renamed from {text}, whose versions stay; to remove them, run {command}"
     return None
@@ -205,7 +205,7 @@ def _note_on_rename(client: Client, name: bytes) -> str | None:
 
 def _note_on_move(client: Client, folder: bytes) -> str | None:
     """Return a warning if files came from outside a folder, and have versions there."""
-    if former := former_name_outside(client, folder):
+    if former := former_name_outside(client.session, folder):
         text = shown(former.decode(), sys.stderr)
         return f"warning: files were moved here, such as {text}; versions under old names need their own purge"
     return None
@@ -224,7 +224,7 @@ def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     if recursive and was_folder:
         return client.purge_all(with_slash(name)) or _ONLY_HISTORY
     if not name.endswith(b"/"):
-        earlier = earlier_versions(client, name)
+        earlier = earlier_versions(client.session, name)
         if (count := client.purge(name) or earlier) or client.exists(name):
             return count
     if recursive and not is_too_long(prefix := with_slash(name)):
@@ -242,5 +242,5 @@ def _was_folder(client: Client, name: bytes) -> bool:
             if is_folder(client, name) or versions_in(run(client.session.call(query))):
                 return True
             names = dict.fromkeys(change.name for change in reversed(client.log(prefix)))
-            return any(earlier_versions(client, each) for each in islice(names, _SEARCHED_NAMES_MAX))
+            return any(earlier_versions(client.session, each) for each in islice(names, _SEARCHED_NAMES_MAX))
     return False

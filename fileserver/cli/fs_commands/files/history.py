@@ -107,7 +107,7 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     """
     with cluster.connected() as client:
         found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))
-        former = former_name(client, renamed) if (renamed := last_rename(found)) else None
+        former = former_name(client.session, renamed) if (renamed := last_rename(found)) else None
     is_table = is_terminal(sys.stdout) and not as_json
     if is_table:
         click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)

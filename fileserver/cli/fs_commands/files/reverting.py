@@ -24,7 +24,7 @@ from fileserver.client import BadRequestError, Client, ClientError, GoneError, N
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.history.past import Located, is_folder_name, locate
-from fileserver.client.history.reverting import revert_version
+from fileserver.client.reverting import revert_version
 from fileserver.client.selection.choosing import Selection, select, select_file
 from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile

@@ -15,7 +15,7 @@ from typing import Final
 
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.history.purging import purge_fully
-from fileserver.client.history.reverting import revert_version
+from fileserver.client.reverting import revert_version
 from fileserver.client.session import versions_in
 from fileserver.client.sync.revert import revert_all
 from fileserver.gateway.http.messages import Request, Response

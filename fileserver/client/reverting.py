@@ -23,7 +23,7 @@ from fileserver.model.queries import Info, Query, ReadRange
 
 
 class Streamer(AnySession, Protocol):
-    """A `AnySession` that can also stream content."""
+    """A session that can also stream content."""
 
     def download(self, query: Query, /) -> Awaitable[Download]:
         """Begin to receive a reply."""
@@ -49,8 +49,10 @@ async def revert_version(
     required = current.version if if_version is None else if_version
     with await session.download(ReadRange(name, 0, VERSION_MAX, version, with_details=True)) as download:
         old = expect(Excerpt, download.item)
-        # Release 0.4.0 recorded neither date nor attributes. The present ones at least leave a private file private.
-        attributes = old.file.attributes or (() if old.file.modified_us else after_edit(current.attributes))
+        attributes = old.file.attributes
+        if not attributes and not old.file.modified_us:
+            # Release 0.4.0 recorded neither date nor attributes. The current ones at least keep a private file private.
+            attributes = after_edit(current.attributes)
         write = Cas(
             name, old.content, required, current.exptime(0), after_overwrite(name, current.attributes, attributes)
         )
