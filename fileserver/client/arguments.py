@@ -221,7 +221,8 @@ def cas_command(
     attributes: Mapping[str, str] | None = None,
 ) -> commands.Cas:
     """Return the command that replaces a version of a file."""
-    encoded, if_version = encode_name(name), check_version(version)
+    encoded = encode_name(name)
+    if_version = check_version(version)
     return commands.Cas(
         encoded,
         encode_content(content),

@@ -46,20 +46,30 @@ class _Files:
         return self._download
 
     async def _next(self) -> FileInfo | None:
-        download, self._piece = self._opened(), BytesIO()
+        download = self._opened()
+        self._piece = BytesIO()
         while (named := next(self._page, None)) is None:
             if isinstance(download.item, End) or isinstance(await download.receive(), End):
                 return None
             self._page = iter(expect(FilePage, download.item).files)
-        self._piece = BytesIO(bytes_of(named[1].content))
-        return described(*named)
+        name, file = named
+        self._piece = BytesIO(bytes_of(file.content))
+        return described(name, file)
 
     async def _read(self, size: int | None) -> bytes:
-        download, left_bytes = self._opened(), sys.maxsize if size is None or size < 0 else size
-        pieces = [self._piece.read(left_bytes)]
-        while (left_bytes := left_bytes - len(pieces[-1])) and (piece := await download.read()):
-            self._piece = BytesIO(piece)
-            pieces.append(self._piece.read(left_bytes))
+        download = self._opened()
+        left_bytes = sys.maxsize if size is None or size < 0 else size
+        pieces = []
+        while True:
+            piece = self._piece.read(left_bytes)
+            pieces.append(piece)
+            left_bytes -= len(piece)
+            if not left_bytes:
+                break
+            received = await download.read()
+            if not received:
+                break
+            self._piece = BytesIO(received)
         return b"".join(pieces)
 
 

@@ -47,8 +47,10 @@ class ClientOptions(NamedTuple):
         The other variables belong to the cluster in ``QUINTET_SERVERS``, so its token is never sent to other servers.
         """
         if servers is None:
-            servers, name = _servers(), name or os.fsencode(setting("client") or "")
-            tls, auth = tls or _tls(), auth or _auth()
+            servers = _servers()
+            name = name or os.fsencode(setting("client") or "")
+            tls = tls or _tls()
+            auth = auth or _auth()
         author = encode_client(name) if name else b""
         return cls(parse_servers(servers), check_timeout(timeout_seconds), author, tls, auth, bool(retry))
 
@@ -78,8 +80,8 @@ def read_secret(file: str | None, variable: str | None = None) -> str | None:
     Raises ValueError if the file can't be read.
     """
     if file is None:
-        text = variable and setting(variable)
-        return text and bare_secret(text)
+        text = setting(variable) if variable else None
+        return None if text is None else bare_secret(text)
     from fileserver.config.text_files import decode_text  # noqa: PLC0415 - few programs need it
 
     if file == "-" and sys.stdin is None:

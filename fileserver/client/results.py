@@ -183,7 +183,8 @@ class Summary:
 def described(name: bytes, file: files.File) -> FileInfo:
     """Return the result for a file or folder in a reply with details."""
     seconds = file.deadline_us // MICROSECONDS
-    attributes, identity = dict(file.attributes), file.identity
+    attributes = dict(file.attributes)
+    identity = file.identity
     return FileInfo(name, file.version, file.size, seconds, date_of(file.modified_us), attributes, identity=identity)
 
 
@@ -218,7 +219,8 @@ def versioned(version: Version) -> FileVersion:
 
 def ruled(rule: KeepRule) -> Rule:
     """Return the result for a rule in a reply."""
-    days, state = rule.days, rule.state.name.lower()
+    days = rule.days
+    state = rule.state.name.lower()
     return Rule(rule.prefix, state, days, rule.versions or None, rule.kept_versions, rule.kept_bytes)
 
 

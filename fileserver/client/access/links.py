@@ -41,7 +41,10 @@ async def make_link(
         on_new_key: gets the user's name if the link has needed a new key for S3.
     """
     try:
-        endpoint = (await _own_endpoint(call)).seen_from(host) if url is None else Endpoint.parse(url)
+        if url is None:
+            endpoint = (await _own_endpoint(call)).seen_from(host)
+        else:
+            endpoint = Endpoint.parse(url)
     except ValueError:
         raise BadRequestError(f"{Reason.BAD_ENDPOINT.text()}; it is {url!r}") from None
     query = Share(name, max(seconds, 0), str(endpoint).encode())

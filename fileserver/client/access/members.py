@@ -27,7 +27,10 @@ class MemberChange:
             server = server_at(server_id, address, has_memcached=any(it.memcached for it in self._present.values()))
         except ConfigError as error:
             raise ValueError(error.why) from error
-        (self.voters if votes else self.learners)[server_id] = server
+        if votes:
+            self.voters[server_id] = server
+        else:
+            self.learners[server_id] = server
 
     def remove(self, ids: Collection[int]) -> None:
         """Remove servers. Removing all that are joining cancels a replacement, so the leaving servers stay."""

@@ -95,7 +95,12 @@ class AsyncUsers:
 
         Without a token, the user needs a certificate.
         """
-        token = check_secret(token, is_key=False) if token is not None else random_token() if has_token else ""
+        if token is not None:
+            check_secret(token, is_key=False)
+        elif has_token:
+            token = random_token()
+        else:
+            token = ""
         settings = [*_permissions(read, write, admin, backup=backup, backup_keys=backup_keys), token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
@@ -289,7 +294,11 @@ def _permissions(*levels: Prefixes, backup: bool, backup_keys: bool) -> list[byt
         if isinstance(prefixes, str | bytes):
             raise BadRequestError(f"the prefixes must be a list, such as [{prefixes!r}]")
         settings += (b"%b %b" % (level, encode_prefix(prefix)) for prefix in prefixes)
-    return settings + ([BACKUP_KEYS] if backup_keys else [BACKUP] if backup else [])
+    if backup_keys:
+        settings.append(BACKUP_KEYS)
+    elif backup:
+        settings.append(BACKUP)
+    return settings
 
 
 def token_setting(token: str, salt: bytes | None = None) -> bytes:
@@ -300,6 +309,15 @@ def token_setting(token: str, salt: bytes | None = None) -> bytes:
 
 def _user(user: users.User) -> User:
     read, write, admin = (tuple(prefix for each, prefix in user.permissions if each == level) for level in LEVELS)
-    name, levels = user.name.decode("utf-8", "replace"), {level for level, _ in user.permissions}
-    backups = not levels.isdisjoint((BACKUP, BACKUP_KEYS)), BACKUP_KEYS in levels
-    return User(name, read, write, admin, bool(user.token), user.requests_per_second, *backups)
+    name = user.name.decode("utf-8", "replace")
+    levels = {level for level, _ in user.permissions}
+    return User(
+        name,
+        read,
+        write,
+        admin,
+        has_token=bool(user.token),
+        requests_per_second=user.requests_per_second,
+        backup=BACKUP in levels or BACKUP_KEYS in levels,
+        backup_keys=BACKUP_KEYS in levels,
+    )

@@ -41,7 +41,9 @@ class _Channel(NonBlockingChannel):
         self._waiting += 1
         try:
             with anyio.move_on_after(max(seconds, 0.001)):
-                return await (anyio.wait_writable if is_sending else anyio.wait_readable)(self._socket)
+                if is_sending:
+                    return await anyio.wait_writable(self._socket)
+                return await anyio.wait_readable(self._socket)
         except anyio.ClosedResourceError:
             raise ConnectionAbortedError("the connection was closed") from None
         finally:
@@ -77,7 +79,8 @@ class AnyioDriver(NonBlockingDriver):
         return anyio.CancelScope(shield=True)
 
     async def run_blocking(self, function: Callable[[], T]) -> T:
-        running, is_cancelled = threading.Lock(), False
+        running = threading.Lock()
+        is_cancelled = False
 
         def call() -> T:
             with running:
@@ -105,7 +108,8 @@ class _Event:
 
     def __init__(self) -> None:
         self._event: Final = anyio.Event()
-        self.set, self.is_set = self._event.set, self._event.is_set
+        self.set = self._event.set
+        self.is_set = self._event.is_set
 
     async def wait(self, seconds: float = math.inf) -> bool:
         if seconds == math.inf:

@@ -83,7 +83,8 @@ class _Channel(SocketChannel):
 class _Event:
     def __init__(self) -> None:
         self._event: Final = threading.Event()
-        self.set, self.is_set = self._event.set, self._event.is_set
+        self.set = self._event.set
+        self.is_set = self._event.is_set
 
     async def wait(self, seconds: float = math.inf) -> bool:
         return self._event.wait(None if seconds > _WAIT_SECONDS_MAX else max(seconds, 0))

@@ -45,7 +45,9 @@ class Encryption:
                 raise refusal from error
             if isinstance(error, ssl.SSLError):
                 raise NotAServerError(f"{server}: {explain(error)}") from error
-            raise (SlowSetupError if isinstance(error, TimeoutError) else NoConnectionError)(explain(error)) from error
+            if isinstance(error, TimeoutError):
+                raise SlowSetupError(explain(error)) from error
+            raise NoConnectionError(explain(error)) from error
 
     def refusal(self, error: OSError, server: Address) -> CertificateRefusedError | None:
         """Return the server's objection to our certificate, if that is the error.

@@ -41,7 +41,10 @@ class _Channel(NonBlockingChannel):
     async def wait(self, seconds: float, *, is_sending: bool) -> None:
         loop = self._loop
         if is_sending not in self._watched:
-            (loop.add_writer if is_sending else loop.add_reader)(self._socket.fileno(), self._wake, is_sending)
+            if is_sending:
+                loop.add_writer(self._socket.fileno(), self._wake, is_sending)
+            else:
+                loop.add_reader(self._socket.fileno(), self._wake, is_sending)
             self._watched.add(is_sending)
         waiter = self._waiters[is_sending] = loop.create_future()
         timer = None if seconds == math.inf else loop.call_later(max(seconds, 0.001), self._fail, is_sending)
@@ -64,13 +67,17 @@ class _Channel(NonBlockingChannel):
             wake(waiter)
 
     def _fail(self, is_sending: bool, error: OSError | None = None) -> None:
-        if (waiter := self._waiters.get(is_sending)) is not None and not waiter.done():
+        waiter = self._waiters.get(is_sending)
+        if waiter is not None and not waiter.done():
             waiter.set_exception(error or TimeoutError("timed out"))
 
     def _unwatch(self, is_sending: bool) -> None:
         if is_sending in self._watched:
             self._watched.remove(is_sending)
-            (self._loop.remove_writer if is_sending else self._loop.remove_reader)(self._socket.fileno())
+            if is_sending:
+                self._loop.remove_writer(self._socket.fileno())
+            else:
+                self._loop.remove_reader(self._socket.fileno())
 
 
 class AsyncioDriver(NonBlockingDriver):
@@ -93,7 +100,9 @@ class AsyncioDriver(NonBlockingDriver):
         return await asyncio.to_thread(function)
 
     async def resolve(self, host: str, until: float) -> tuple[str, ...]:
-        return (host,) if is_ip_address(host) else await asyncio.to_thread(self._lookups.find, host, until)
+        if is_ip_address(host):
+            return (host,)
+        return await asyncio.to_thread(self._lookups.find, host, until)
 
 
 class _Event:

@@ -64,10 +64,11 @@ def find_members(
         return rows
     entry = next(row.address for row in rows if row.status is ours[0])
     members = max(ours, key=lambda status: status.members_index).addresses_from(entry.host)
-    found, rest = [], []
+    found = []
+    rest = []
     for row in rows:
-        if isinstance(row.status, ServerStatus) and row.status in ours and (own := members.get(row.status.id)):
-            via = None if _is_same(own, row.address) else row.address
+        if isinstance(row.status, ServerStatus) and row.status in ours and row.status.id in members:
+            via = None if _is_same(members[row.status.id], row.address) else row.address
             found.append(attrs.evolve(row, server_id=row.status.id, via=via))
         elif (row.is_named and row.answers) or not any(_is_same(it, row.address) for it in members.values()):
             rest.append(row)
@@ -89,7 +90,7 @@ def of_one_cluster(rows: Iterable[Row]) -> list[ServerStatus]:
 
 def newest_of(statuses: Iterable[ServerStatus]) -> ServerStatus:
     """Return the status that knows most about the members: the leader's, if there is one."""
-    return max(statuses, key=lambda it: (it.leader == it.id, it.term, it.applied_index))
+    return max(statuses, key=lambda status: (status.leader == status.id, status.term, status.applied_index))
 
 
 def _descends_from(cluster_id: str, row: Row) -> bool:
@@ -99,15 +100,20 @@ def _descends_from(cluster_id: str, row: Row) -> bool:
 
 def _complete(rows: Sequence[Row], earlier: Sequence[Row], entry: Address, tls: TlsFiles | None) -> list[Row]:
     """Ask the server at ``entry`` for the statuses of the members that haven't answered at their own addresses."""
-    ours, completed = of_one_cluster([*earlier, *rows]), []
+    ours = of_one_cluster([*earlier, *rows])
+    completed = []
     with Members(Client([entry], timeout_seconds=3 * RELAY_SECONDS, tls=tls), newest_of(ours)) as members:
         for row in rows:
-            server_id, status, via = row.server_id or 0, row.status, None
+            server_id = row.server_id or 0
+            status = row.status
+            via = None
             if isinstance(status, str) or status.id != server_id or status not in ours:
-                status = status if isinstance(status, str) else ANOTHER_SERVER
+                if not isinstance(status, str):
+                    status = ANOTHER_SERVER
                 try:
                     reply = members.relay(server_id, GetStatus())
-                    status, via = status_in(reply) if reply else why_silent(members.status, server_id, status), entry
+                    status = status_in(reply) if reply else why_silent(members.status, server_id, status)
+                    via = entry
                 except ClientError as error:  # A refusal at its own address would suggest that it is down.
                     status = str(error)
             completed.append(attrs.evolve(row, status=status, via=via))

@@ -52,12 +52,12 @@ def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ())
     newest = newest_of(statuses.values())
     members = {each.id: each for each in newest.servers}
     statuses = {server_id: statuses[server_id] for server_id in members if server_id in statuses}
-    unfit = {
-        server_id: [*_why_unfit(member, statuses[server_id], newest, commit_index)]
-        if server_id in statuses
-        else [_why_silent(member, rows, newest)]
-        for server_id, member in members.items()
-    }
+    unfit: dict[int, list[str]] = {}
+    for server_id, member in members.items():
+        if server_id in statuses:
+            unfit[server_id] = [*_why_unfit(member, statuses[server_id], newest, commit_index)]
+        else:
+            unfit[server_id] = [_why_silent(member, rows, newest)]
     reasons = [why for each in unfit.values() for why in each] + [*_rivals(rows, newest)]
     if without:
         obstacles = [*_why_needed(without, members, statuses, unfit)]
@@ -70,7 +70,8 @@ def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ())
 
 def _rivals(rows: Sequence[Row], ours: ServerStatus) -> Iterator[str]:
     """Yield the given addresses of another cluster, and the servers of a working one that claims one of our members."""
-    addresses, same = {each.client for each in ours.servers}, of_one_cluster(rows)
+    addresses = {each.client for each in ours.servers}
+    same = of_one_cluster(rows)
     for row in rows:
         if isinstance(row.status, str) or row.status in same:
             continue
@@ -102,7 +103,8 @@ def _why_silent(member: MemberStatus, rows: Sequence[Row], newest: ServerStatus)
         advice += f" If it has a new address, list it in the cluster.json of server {newest.id}."
     elif not member.voter:
         advice += f" If its join was interrupted, run that again, or `bin/fs members remove {member.id}`."
-    return f"{server} doesn't answer{why and f': {why}'}. {advice}"
+    detail = f": {why}" if why else ""
+    return f"{server} doesn't answer{detail}. {advice}"
 
 
 def _why_unfit(member: MemberStatus, status: ServerStatus, newest: ServerStatus, commit_index: int) -> Iterator[str]:
@@ -125,6 +127,11 @@ def _changing_members(members: dict[int, MemberStatus]) -> Iterator[str]:
             yield f"server {server_id} {change}. Wait for the change of members, which `bin/fs members` shows."
 
 
+def _will_vote(member: MemberStatus) -> bool:
+    """Return whether a member votes once the current membership change, if any, is complete."""
+    return member.voter if member.wanted is None else member.wanted
+
+
 def _why_needed(
     without: Collection[int],
     members: dict[int, MemberStatus],
@@ -134,14 +141,13 @@ def _why_needed(
     """Yield why the cluster wouldn't serve reads and changes without these servers."""
     voters = {server_id for server_id, member in members.items() if member.voter}
     others = sorted(voters.difference(without))
-    fit, majority = [server_id for server_id in others if not unfit[server_id]], len(voters) // 2 + 1
+    fit = [server_id for server_id in others if not unfit[server_id]]
+    majority = len(voters) // 2 + 1
     if len(fit) < majority:
         left = f"{len(fit)} of {len(voters)} voters would be left, and a majority is {majority}"
         yield f"without {named(without)}, {left}."
         yield from (why for server_id in others for why in unfit[server_id])
-    wanted = {
-        server_id for server_id, member in members.items() if (member.voter if member.wanted is None else member.wanted)
-    }
+    wanted = {server_id for server_id, member in members.items() if _will_vote(member)}
     if wanted < voters:  # The old and the new voters each need a majority, and a status doesn't tell them apart.
         yield from _changing_members(members)
     problems = {server_id: problems_of(status) for server_id, status in statuses.items()}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import Final, TypeAlias
 
@@ -67,7 +67,8 @@ class Selection:
 
     def changed_since(self, earlier: Selection) -> list[Name]:
         """Return the sorted names that have another version in an earlier selection, or exist in only one of them."""
-        old, new = earlier._listing, self._listing
+        old = earlier._listing
+        new = self._listing
         changed = [name for name, file in old.items() if name not in new or new[name].version != file.version]
         return sorted((*changed, *(new.keys() - old.keys())))
 
@@ -94,7 +95,9 @@ async def select(
         UnknownPastError: a file that isn't excluded is unknown at that instant, and ``skips_unknown`` is false.
         DeniedError: the user may read no name with the prefix.
     """
-    query, top = ListFiles(prefix, with_details=True), prefix[: prefix.rfind(b"/") + 1] if top is None else top
+    query = ListFiles(prefix, with_details=True)
+    if top is None:
+        top = prefix[: prefix.rfind(b"/") + 1]
     if at is None:
         return Selection(dict(files_in(await session.call(query))), top, exclusions, kind_of)
     if not isinstance(at, int):
@@ -112,8 +115,12 @@ async def select_file(
     """Like `select`, for the one file with a name. With ``any_kind``, even a lock is chosen."""
     listing = {}
     with suppress(NoSuchFileError):
-        async with nullcontext() if at is None else explaining_gaps(session, name, at, is_prefix=False):
-            listing[name] = expect(Details, await session.call(Info(name, version=None if at is None else At(at)))).file
+        if at is None:
+            reply = await session.call(Info(name))
+        else:
+            async with explaining_gaps(session, name, at, is_prefix=False):
+                reply = await session.call(Info(name, version=At(at)))
+        listing[name] = expect(Details, reply).file
     classify: _Classify = (lambda _name, _file: None) if any_kind else partial(kind_of, is_past=at is not None)
     return Selection(listing, parent_of(name), exclusions, classify)
 

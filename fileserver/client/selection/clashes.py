@@ -58,7 +58,8 @@ def explain_clash(obstacle: Name, subject: str = "") -> str:
 async def refuse_clash(session: AnySession, name: Name, version: int) -> None:
     """Raise ClashError if a file or folder can't come back, because an obstacle has appeared since a version."""
     for obstacle, file in (await find_obstacles(session, [name])).items():
-        if (file.version if is_directory(obstacle) else file.identity) > version:
+        appeared_at = file.version if is_directory(obstacle) else file.identity
+        if appeared_at > version:
             command = "rm -r" if is_directory(obstacle) else "rm"
             raise ClashError(f"{explain_clash(obstacle)}: first move it away, or delete it with {command}")
 
@@ -68,18 +69,22 @@ async def existing(session: AnySession, names: Iterable[Name]) -> dict[Name, Fil
     names = [name for name in names if not is_too_long(name)]
     queries = [ListFiles(name, limit=1) if is_directory(name) else Info(name) for name in names]
     replies: dict[Name, Reply | ClientError] = {}
-    if queries[1:] and isinstance(session, Session):
+    if len(queries) > 1 and isinstance(session, Session):
         replies.update(zip(names, await session.ask_all(queries), strict=True))
     else:
         for name, query in zip(names, queries, strict=True):
             with suppress(NoSuchFileError, DeniedError):
                 replies[name] = await session.call(query)
-    return {
-        name: file
-        for name, reply in replies.items()
-        if not isinstance(reply, ClientError)
-        for _, file in (files_in(reply) if is_directory(name) else [(name, expect(Details, reply).file)])
-    }
+    found: dict[Name, File] = {}
+    for name, reply in replies.items():
+        if isinstance(reply, ClientError):
+            continue
+        if is_directory(name):
+            for _, file in files_in(reply):
+                found[name] = file
+        else:
+            found[name] = expect(Details, reply).file
+    return found
 
 
 def _with_folders(names: Collection[Name]) -> set[Name]:

@@ -67,8 +67,14 @@ class Exclusions:
         """Take patterns, or lines of a file with their line ends. Raise ValueError if a pattern is malformed."""
         self.origins: Final[list[tuple[str, bytes | None]]] = []
         """Each pattern, with the directory of its `IgnoreFile` if it has one."""
-        for each in [patterns] if isinstance(patterns, str) else patterns:
-            directory, text = each if isinstance(each, IgnoreFile) else (None, os.fsdecode(each))
+        if isinstance(patterns, str):
+            patterns = [patterns]
+        for each in patterns:
+            directory = None
+            if isinstance(each, IgnoreFile):
+                directory, text = each
+            else:
+                text = os.fsdecode(each)
             self.origins.extend((pattern, directory) for pattern in _patterns_in(text))
         self.patterns: Final = [pattern for pattern, _ in self.origins]
         self._rules: Final = [_rule(pattern) for pattern in self.patterns][::-1]
@@ -92,11 +98,14 @@ class Exclusions:
             unknown.append(path)
         is_excluded = self._directories[path]
         for directory in reversed(unknown):
-            is_excluded = self._directories[directory] = is_excluded or self._matches(directory)
+            if not is_excluded:
+                is_excluded = self._matches(directory)
+            self._directories[directory] = is_excluded
         return is_excluded
 
     def _matches(self, path: bytes) -> bool:
-        text, is_directory = path.removesuffix(b"/").decode(errors="surrogateescape"), path.endswith(b"/")
+        text = path.removesuffix(b"/").decode(errors="surrogateescape")
+        is_directory = path.endswith(b"/")
         for rule in self._rules:
             if (is_directory or not rule.is_for_directories) and rule.expression.fullmatch(text):
                 return rule.excludes
@@ -117,9 +126,11 @@ def _rule(pattern: str) -> _Rule:
     if pattern.removeprefix("!").startswith(("./", "../")):
         raise ValueError(f"{pattern} would match nothing: begin with / for a path from the top of the source")
     text = re.sub(r"(?<!\\) +\Z", "", pattern.removeprefix("!"))
-    is_for_directories, text = text.endswith("/"), text.removesuffix("/")
+    is_for_directories = text.endswith("/")
+    text = text.removesuffix("/")
     parts = [] if "/" in text else [_WILDCARDS["directories"]]
-    text, position = text.removeprefix("/"), 0
+    text = text.removeprefix("/")
+    position = 0
     while position < len(text):
         if (token := _TOKEN.match(text, position)) is None:
             raise ValueError(f"{pattern} has an unfinished {text[position]}: put \\ before it to match that character")

@@ -38,7 +38,8 @@ def parent_of(path: bytes) -> bytes:
 def ancestors_of(path: bytes) -> Iterator[bytes]:
     """Yield the directories that contain a file or directory, from its parent up to the top."""
     while path:
-        yield (path := parent_of(path))
+        path = parent_of(path)
+        yield path
 
 
 def parents_of(paths: Iterable[bytes]) -> set[bytes]:

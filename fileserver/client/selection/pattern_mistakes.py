@@ -47,12 +47,14 @@ async def corrected(
         text = pattern.removeprefix("!")
         negation = pattern.removesuffix(text)
         top, relative = _split_top(text, is_top)
-        relative = _through_link(relative, links) if top else relative
+        if top:
+            relative = _through_link(relative, links)
         guesses = [] if negation else [*_other_readings(relative), *_from_above(relative, tops)]
         twins = sorted({normalize("NFC", relative), normalize("NFD", relative)} - {relative})
         if not (top or guesses or twins):
             continue
-        paths = await list_paths() if paths is None else paths
+        if paths is None:
+            paths = await list_paths()
         if _match_any([text], paths):
             continue
         if top and _match_any([f"/{top.strip('/')}/"], paths):  # As in mysite/mysite/, so both readings make sense.
@@ -83,12 +85,14 @@ def with_subdirectories(
     ``place_of`` returns the relative path of a local directory; an empty one unless that is below the top.
     """
     places = {each: place_of(each) for each in {each for _, each in exclusions.origins} if each is not None}
-    patterns, used = [], set()
+    patterns = []
+    used = set()
     for pattern, directory in exclusions.origins:
         patterns.append(pattern)
         text = pattern.removeprefix("!")
         if directory is not None and places[directory] and _is_anchored(text):
-            used.add(place := places[directory].decode(errors="surrogateescape"))
+            place = places[directory].decode(errors="surrogateescape")
+            used.add(place)
             patterns.append(pattern.removesuffix(text) + "/" + _literal(place) + text.removeprefix("/"))
     for place in sorted(used):
         warn(f"the patterns of the file in {place} are also read as beginning in that directory")
@@ -106,7 +110,11 @@ async def check_sources(
     Those of an ignore file only get a warning, because /build in a project's .gitignore rightly misses docs/build.
     ``list_paths`` returns all relative paths, and those that aren't excluded.
     """
-    anchored = [each for each in exclusions.origins if _is_anchored(each[0]) and not each[0].startswith("!")]
+    anchored = [
+        (pattern, directory)
+        for pattern, directory in exclusions.origins
+        if _is_anchored(pattern) and not pattern.startswith("!")
+    ]
     if not (sources and anchored):
         return
     paths, included = await list_paths()
@@ -133,7 +141,8 @@ def _literal(path: str) -> str:
 def _split_top(pattern: str, is_top: Callable[[bytes], bool]) -> tuple[str, str]:
     """Separate the path of the top from a pattern that begins with it."""
     for slash in re.finditer(r"(?<=[^/])/+(?=[^/])", pattern):
-        if is_top((top := pattern[: slash.start()] + "/").encode(errors="surrogateescape")):
+        top = pattern[: slash.start()] + "/"
+        if is_top(top.encode(errors="surrogateescape")):
             return top, "/" + pattern[slash.end() :]
     return "", pattern
 
@@ -160,17 +169,23 @@ def _from_above(pattern: str, tops: Collection[bytes]) -> Iterator[list[str]]:
 def _from_expression(pattern: str) -> str:
     """Translate a simple regular expression. Return any other pattern unchanged."""
     match = re.fullmatch(r"(\^?)((?:\.\*|\\\.|[\w/.-])+)(\$?)", pattern)
-    if match is None or not (match[1] or match[3] or r".*\." in pattern):
+    if match is None:
         return pattern
-    body = match[2].replace(".*", "*").replace("\\", "")
-    return re.sub(r"\*+", "*", ("/" if match[1] and not body.startswith("*") else "*") + body)
+    caret, body, dollar = match.groups()
+    if not (caret or dollar or r".*\." in pattern):
+        return pattern
+    body = body.replace(".*", "*").replace("\\", "")
+    start = "/" if caret and not body.startswith("*") else "*"
+    return re.sub(r"\*+", "*", start + body)
 
 
 def _other_readings(pattern: str) -> Iterator[list[str]]:
     """Yield the patterns that the user may have meant."""
+    listed = re.split(r"[,;:|] *|(?<!^[-+]) +(?=[*.])", pattern)
     if braces := re.fullmatch(r"(.*)\{(.*,.*)\}(.*)", pattern):
-        yield [braces[1] + each + braces[3] for each in braces[2].split(",")]
-    elif len(listed := re.split(r"[,;:|] *|(?<!^[-+]) +(?=[*.])", pattern)) > 1:
+        before, choices, after = braces.groups()
+        yield [before + choice + after for choice in choices.split(",")]
+    elif len(listed) > 1:
         yield listed
     respellings = (
         re.sub(r"\s+#.*", "", pattern).strip().strip("'\"\u2018\u2019\u201c\u201d"),

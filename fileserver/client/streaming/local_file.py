@@ -75,7 +75,9 @@ class _LocalFile:
         self._is_async: Final = is_async
 
     async def _perform(self, operation: Callable[[], Awaitable[T]]) -> T:
-        return await (operation() if self._is_async else self._driver.run_blocking(lambda: run(operation())))
+        if self._is_async:
+            return await operation()
+        return await self._driver.run_blocking(lambda: run(operation()))
 
     async def _call(self, method: str, *arguments: object) -> Any:
         result = getattr(self._file, method)(*arguments)

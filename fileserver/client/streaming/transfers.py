@@ -60,7 +60,8 @@ async def upload(session: Session, command: Write | Cas | Append | Patch, file: 
 async def upload_from(session: Session, proposal: Proposal, source: UploadSource) -> Reply:
     """Send a proposal whose last command gets its content from a source."""
     call = Call(proposal)
-    call.transfer, call.is_long = partial(_send_file, call, source), True
+    call.transfer = partial(_send_file, call, source)
+    call.is_long = True
     try:
         return await session.perform(call)
     except OSError as error:
@@ -73,9 +74,11 @@ async def _send_file(call: Call, reader: UploadSource, connection: Connection) -
     """Make one attempt at a change whose content can be read again."""
     with Upload(connection, call, reader.size_bytes, call.retries.silence_seconds, pass_on) as attempt:
         await attempt.begin()
-        offset, started_at = 0, connection.now()
+        offset = 0
+        started_at = connection.now()
         while offset < reader.size_bytes:
-            await attempt.send(piece := await reader.read(offset))
+            piece = await reader.read(offset)
+            await attempt.send(piece)
             offset += len(piece)
             connection.stream.flow_seconds = connection.now() - started_at  # A slow file doesn't use up the timeout.
         return await attempt.commit()
@@ -98,7 +101,9 @@ async def download(session: Session, query: Read | ReadRange, file: Writable) ->
 
     If a server fails, the next attempt asks for the rest of the same version.
     """
-    writer, call, now = FileWriter(session.driver, file), Call(query), session.driver.now
+    writer = FileWriter(session.driver, file)
+    call = Call(query)
+    now = session.driver.now
     offset = query.start if isinstance(query, ReadRange) else 0
     pieces: list[bytes] = []
     written_up_to = offset
@@ -107,7 +112,9 @@ async def download(session: Session, query: Read | ReadRange, file: Writable) ->
     async def attempt(connection: Connection) -> Reply:
         nonlocal offset, pieces, written_up_to, found
         with await Download.begin(connection, call.request, call.retries.silence_seconds, pass_on) as reply:
-            found = found or (reply.item if isinstance(reply.item, Excerpt) else expect(Contents, reply.item)).file
+            if found is None:
+                head = reply.item if isinstance(reply.item, Excerpt) else expect(Contents, reply.item)
+                found = head.file
             started_at = now()
             while True:
                 call.request = ReadRange(query.name, offset, reply.streamed_bytes, found.version)
@@ -117,7 +124,8 @@ async def download(session: Session, query: Read | ReadRange, file: Writable) ->
                 offset += len(piece)
                 if offset - written_up_to >= _FILE_IO_BYTES:
                     await writer.write(pieces)
-                    pieces, written_up_to = [], offset
+                    pieces = []
+                    written_up_to = offset
                 connection.stream.flow_seconds = now() - started_at  # A slow file doesn't use up the timeout.
 
     call.transfer = attempt

@@ -44,8 +44,10 @@ class Checksum(NamedTuple):
 
 def checksum_in(attributes: Mapping[str, str], *, prefers_hash: bool = False) -> Checksum | None:
     """Return the stored checksum that is fastest to compare, or a hash rather than a CRC; None if there is none."""
-    for algorithm in _HASHES_FIRST if prefers_hash else _ALGORITHMS:
-        if _is_of_whole_content(text := attributes.get(CHECKSUM_PREFIX + algorithm, "")):
+    algorithms = _HASHES_FIRST if prefers_hash else _ALGORITHMS
+    for algorithm in algorithms:
+        text = attributes.get(CHECKSUM_PREFIX + algorithm, "")
+        if _is_of_whole_content(text):
             return Checksum(algorithm, text)
     return None
 

@@ -52,7 +52,9 @@ async def has_same_content(
             target = transfer.directory.read_link(path)
             if len(target) != remote.size_bytes:
                 return False
-            expected = remote.checksum or await downloaded_checksum(transfer, remote)
+            expected = remote.checksum
+            if expected is None:
+                expected = await downloaded_checksum(transfer, remote)
             return Digests([expected.algorithm], target).checksum(expected.algorithm) == expected
         if local.size_bytes == remote.size_bytes:
             if not has_same_time(transfer, local, remote):
@@ -66,7 +68,8 @@ async def _has_same_bytes(transfer: Transfer, path: bytes, remote: RemoteFile, *
     expected = remote.checksum
     if needs_memo(remote):
         with transfer.directory.read(path) as file:
-            if (expected := _recall(file, remote)) is None and may_download:
+            expected = _recall(file, remote)
+            if expected is None and may_download:
                 expected = await downloaded_checksum(transfer, remote)
                 if not transfer.rules.is_dry_run:
                     remember(file, remote, expected)

@@ -6,6 +6,7 @@ import os
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
+from datetime import datetime
 from functools import partial
 from os.path import abspath, basename, dirname, exists, expanduser, expandvars, isdir, realpath, relpath, split
 
@@ -60,8 +61,10 @@ async def transfers_to_put(
     if rules.deletes and b"" in ends[0].roots.values():
         raise UsageError("--delete would delete every other file of the cluster: name a folder")
     # A target with escapes was probably copied from the output of ``ls``.
-    if path and (meant := path_of(path)) != path and not await _found(client, path) and await _found(client, meant):
-        report.warn(f"put takes paths, so {path.decode()} is new, and not the existing '{meant.decode()}'")
+    if path:
+        meant = path_of(path)
+        if meant != path and not await _found(client, path) and await _found(client, meant):
+            report.warn(f"put takes paths, so {path.decode()} is new, and not the existing '{meant.decode()}'")
     await client.prepare_writes()
     return await _transfers(client, ends, report, rules)
 
@@ -84,11 +87,7 @@ async def transfers_to_get(
         """An argument is a path, or else the name that another command has printed."""
         for path in dict.fromkeys((argument, path_of(argument))):
             try:
-                found = await (
-                    _found(client, path)
-                    if when is None
-                    else client.go_back(path, when, skips_unknown=rules.skips_unknown)
-                )
+                found = await _found_at(client, path, when, rules)
             except UnknownPastError as error:
                 if rules.skips_unknown:
                     report.warn(f"skipped: {error}")
@@ -133,7 +132,7 @@ async def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rule
 
     sources = {each.for_patterns(root) for each in transfers for root in each.roots if root.endswith(b"/")}
     try:
-        transfers = [await _with_meant_patterns(each, it.parents) for each, it in zip(transfers, ends, strict=True)]
+        transfers = [await _with_meant_patterns(each, end.parents) for each, end in zip(transfers, ends, strict=True)]
         await check_sources(rules.exclusions, sources, list_paths, report.warn)
     except MistakenPatternError as error:
         raise UsageError(str(error)) from None
@@ -143,7 +142,8 @@ async def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rule
 async def _with_meant_patterns(transfer: Transfer, parents: Collection[bytes]) -> Transfer:
     """Correct mistaken patterns before anything is changed. Raises MistakenPatternError."""
     folders = {parent_of(path) if root else path for root, path in transfer.roots.items()}
-    directories, warn = {transfer.directory.path, *parents}, transfer.report.warn
+    directories = {transfer.directory.path, *parents}
+    warn = transfer.report.warn
     names = {last_of(root): last_of(path) for root, path in transfer.roots.items() if root}
 
     def is_top(path: bytes) -> bool:
@@ -200,11 +200,13 @@ async def _put_several(client: Remote, sources: Mapping[bytes, bytes], path: byt
     result: list[_Ends] = []
     latest: dict[bytes, _Ends] = {}
     for local, real in sources.items():
-        (directory, name), slash = split(real), b"/" * isdir(real)
+        directory, name = split(real)
+        slash = b"/" if isdir(real) else b""
         if directory not in latest or name + slash in latest[directory].roots:  # Two links can lead to one file.
             latest[directory] = _Ends(directory, {})
             result.append(latest[directory])
-        latest[directory].roots[name + slash if name else b""] = folder + names[local] + slash
+        root = name + slash if name else b""
+        latest[directory].roots[root] = folder + names[local] + slash
         latest[directory].parents.add(dirname(abspath(local)))
     return result
 
@@ -223,7 +225,7 @@ def _local_ends(paths: Sequence[bytes], local: bytes | None, *, are_several: boo
         if exists(local) and not isdir(local):
             raise UsageError(f"with several sources, LOCAL must be a directory, and {os.fsdecode(local)} isn't")
         _check_names(map(last_of, paths))
-        return _Ends(local, {last_of(path) + b"/" * is_directory(path): path for path in paths})
+        return _Ends(local, {path.removeprefix(parent_of(path)): path for path in paths})
     (path,) = paths
     if is_directory(path):
         return _Ends(local or _local_name(path), {b"": path})
@@ -241,8 +243,16 @@ async def _found(client: Remote, path: bytes) -> bytes | None:
     return None
 
 
+async def _found_at(client: Remote, path: bytes, when: int | datetime | None, rules: Rules) -> bytes | None:
+    """Like `_found`, at an instant of the past if one is given. The client then shows that instant."""
+    if when is None:
+        return await _found(client, path)
+    return await client.go_back(path, when, skips_unknown=rules.skips_unknown)
+
+
 def _local_name(path: bytes) -> bytes:
-    if not is_plain(name := last_of(path)):
+    name = last_of(path)
+    if not is_plain(name):
         raise UsageError(f"no local name follows from {path.decode()!r}: add LOCAL")
     return name
 

@@ -18,7 +18,8 @@ class FileSystems:
         self._types: Final[dict[int, bytes]] = {}
         with suppress(OSError), open("/proc/self/mountinfo", "rb") as mounts:
             for fields in map(bytes.split, mounts):
-                self._types[os.makedev(*map(int, fields[2].split(b":")))] = fields[fields.index(b"-") + 1]
+                major, minor = map(int, fields[2].split(b":"))
+                self._types[os.makedev(major, minor)] = fields[fields.index(b"-") + 1]
 
     def is_foreign(self, device: int) -> bool:
         """Return whether a file system usually makes up modes, rounds times and has no links, as FAT does."""
@@ -32,4 +33,5 @@ class FileSystems:
 def flush_whole(descriptor: int) -> None:
     """Flush the file system that an open file is on. Raises OSError."""
     if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
-        raise OSError(number := ctypes.get_errno(), os.strerror(number))
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))

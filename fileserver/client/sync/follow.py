@@ -36,7 +36,8 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
         while True:
             is_complete = False
             try:
-                watch = watch or await _begin_watch(transfer)  # Before the listing, so that no change falls in between.
+                if watch is None:  # Begin before the listing, so that no change falls in between.
+                    watch = await _begin_watch(transfer)
                 is_complete = await get.run()
             except NoSuchFileError as error:
                 kept = "the local files are kept; " if transfer.rules.deletes else ""
@@ -77,7 +78,9 @@ async def _await_changes(transfer: Transfer, watch: AsyncWatch, *, is_complete: 
         while changes:
             if changes[0].what == "reset":
                 return False
-            changes = await watch.wait_for_transaction(_QUIET_SECONDS) if anyio.current_time() < until else None
+            if anyio.current_time() >= until:
+                break
+            changes = await watch.wait_for_transaction(_QUIET_SECONDS)
     except ClientError:
         await anyio.sleep(_RETRY_SECONDS)
         return False

@@ -43,7 +43,9 @@ _ATTEMPTS: Final = 5
 _LINK_BYTES_MAX: Final = 4095
 _PARTLY_READABLE: Final = "nothing was deleted, because --delete needs the permission to read the whole folder"
 _HOLE: Final = bytes(4096)
-_BARE_FOLDER: Final = RemoteFile(b"", 0, 0, 0, None, None, False, None)
+_BARE_FOLDER: Final = RemoteFile(
+    name=b"", version=0, size_bytes=0, modified_us=0, mtime_ns=None, permissions=None, is_link=False, checksum=None
+)
 
 
 class Get:
@@ -107,7 +109,9 @@ class Get:
         transfer = self._transfer
         found: dict[bytes, list[RemoteFile]] = {}
         for path, file in (remote.files | remote.excluded).items():
-            found.setdefault(transfer.root_of(path), []).extend(() if is_directory(path) else (file,))
+            files = found.setdefault(transfer.root_of(path), [])
+            if not is_directory(path):
+                files.append(file)
         only_skipped = {*map(transfer.root_of, remote.skipped)} - found.keys()
         # A lock also appears in a cluster that is yet to be restored, so it is no reason to delete local files.
         if not transfer.rules.deletes:
@@ -167,7 +171,11 @@ class _Attempt:
         transfer = self._transfer
         # A folder exists even if all of its files are left out, but then it displaces no file of the same name.
         folders = parents_of([*remote.skipped, *remote.excluded]) - {b""}
-        bare = {it: _BARE_FOLDER for it in folders if not (transfer.is_excluded(it) or obstacle_for(it, remote.files))}
+        bare = {
+            folder: _BARE_FOLDER
+            for folder in folders
+            if not transfer.is_excluded(folder) and not obstacle_for(folder, remote.files)
+        }
         self._remote = self._possible(bare | remote.files)
         parents = parents_of(self._remote)
         directories = parents | {*filter(is_directory, self._remote)}
@@ -226,8 +234,10 @@ class _Attempt:
         bytes_max = self._transfer.directory.component_bytes_max
         if path and not is_plain(path):
             return "a local path can't have a NUL or a component that is empty, . or ..; get this file by itself"
-        if len(path) > bytes_max and (longest := max(map(len, path.split(b"/")))) > bytes_max:
-            return f"a component of the path has {longest} bytes; the local file system allows {bytes_max}"
+        if len(path) > bytes_max:
+            longest = max(map(len, path.split(b"/")))
+            if longest > bytes_max:
+                return f"a component of the path has {longest} bytes; the local file system allows {bytes_max}"
         if file.size_bytes and is_directory(path):
             return "its path ends in /, but it has content; read it with the command read"
         if file.special_kind:
@@ -260,8 +270,13 @@ class _Attempt:
         Otherwise they would count as extra, and deleting them would delete what has just been downloaded.
         """
         others = {folded(path): path for path in self._local if path not in wanted}
-        for path in sorted(wanted) if others else ():
-            if not path or path in self._local or (other := others.get(folded(path))) is None:
+        if not others:
+            return
+        for path in sorted(wanted):
+            if not path or path in self._local:
+                continue
+            other = others.get(folded(path))
+            if other is None:
                 continue
             old = parent_of(path) + other[len(parent_of(other)) :]  # The parent may have been renamed by now.
             if old not in self._local or old in wanted or last_of(old) == last_of(path):
@@ -290,7 +305,8 @@ class _Attempt:
         )
         result: dict[bytes, int | None] = {}
         for path in sorted(directories):
-            remote, local = self._remote.get(path), self._local.get(path)
+            remote = self._remote.get(path)
+            local = self._local.get(path)
             permissions = remote and remote.permissions
             if local is None or (not path and self._is_top_new):
                 if permissions is None and path in usual:
@@ -335,12 +351,14 @@ class _Attempt:
 
     def _finish_directory(self, path: bytes, permissions: int | None, *, is_empty: bool) -> None:
         """Set a directory's metadata. It is only counted if it is empty or has changed; else its files stand for it."""
-        remote, is_new = self._remote.get(path), path not in self._local or (not path and self._is_top_new)
+        remote = self._remote.get(path)
+        is_new = path not in self._local or (not path and self._is_top_new)
         try:
             local = self._local.get(path) if self._rules.is_dry_run else self._transfer.directory.find(path)
             if local is not None:
-                is_due = is_empty and remote and not has_same_time(self._transfer, local, remote)
-                mtime_ns = remote.mtime_ns if remote and is_due and path else None
+                mtime_ns = None
+                if is_empty and path and remote and not has_same_time(self._transfer, local, remote):
+                    mtime_ns = remote.mtime_ns
                 if mtime_ns is not None or permissions not in (None, permissions_of(local.mode)):
                     self._update(path, local, permissions, mtime_ns)
         except OSError as error:
@@ -364,7 +382,8 @@ class _Attempt:
             self._touched.add(path)
 
     async def _get(self, path: bytes, meter: Meter) -> None:
-        local, remote = self._local.get(path), self._remote[path]
+        local = self._local.get(path)
+        remote = self._remote[path]
         if path + b"/" in self._local:
             raise OSError(errno.EISDIR, "a local directory is in the way; remove it, or use --delete")
         # A link that the user has named, such as /dev/stdout, is only replaced by another link.
@@ -414,7 +433,8 @@ class _Attempt:
         return True
 
     async def _fetch(self, path: bytes, remote: RemoteFile, local: LocalFile | None, meter: Meter) -> None:
-        client, permissions = self._transfer.client, remote.permissions
+        client = self._transfer.client
+        permissions = remote.permissions
         if permissions is None and local is not None and stat.S_ISREG(local.mode):
             permissions = permissions_of(local.mode)
         replacing = self._target.replacing(Replacement(path, local, permissions, remote.mtime_ns, self._report(path)))
@@ -447,8 +467,11 @@ class _Attempt:
                     new.report(error)
                 del self._links[path]
         for path, target in self._links.items():
-            why = f"to {os.fsdecode(target)}, which may be outside the directory; --all-links allows that"
-            self.fail(path, f"it is a symbolic link {'with a NUL' if 0 in target else why}")
+            if b"\0" in target:
+                why = "with a NUL"
+            else:
+                why = f"to {os.fsdecode(target)}, which may be outside the directory; --all-links allows that"
+            self.fail(path, f"it is a symbolic link {why}")
 
     def _is_allowed(self, link: bytes, target: bytes) -> bool:
         if b"\0" in target:
@@ -481,7 +504,8 @@ class _Attempt:
             elif error is not None:
                 self.fail(path, reason_for(error))
             else:
-                self.has_changed |= path not in self._retimed
+                if path not in self._retimed:
+                    self.has_changed = True
                 remote = self._remote.get(path)
                 self._transfer.report.changed("get", path, remote.size_bytes if remote else 0)
 
@@ -527,4 +551,5 @@ class _Sink:
     def _write_at(self, offset: int, data: bytes) -> None:
         while data:
             count = os.pwrite(self._file.fileno(), data, offset)
-            offset, data = offset + count, data[count:]
+            offset += count
+            data = data[count:]

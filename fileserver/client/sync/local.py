@@ -129,7 +129,9 @@ class Directory:
                     if error.errno in (errno.ENOENT, errno.ENAMETOOLONG):
                         continue
                     raise
-                path = parent + name + b"/" * stat.S_ISDIR(file.mode)
+                path = parent + name
+                if stat.S_ISDIR(file.mode):
+                    path += b"/"
                 if _TEMPORARY.fullmatch(name):
                     tree.temporary.append(path)
                 elif is_excluded(path):

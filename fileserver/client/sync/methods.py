@@ -49,7 +49,8 @@ class Job:
 
     async def put(self, local: AnyPath, path: bytes | str | None) -> Summary:
         """Upload a file or directory."""
-        source, target = _local(local), None if path is None else _remote(path)
+        source = _local(local)
+        target = None if path is None else _remote(path)
         sources = {source: os.path.realpath(source, strict=True)}
         async with Remote.connected(self._options) as client:
             (transfer,) = await transfers_to_put(client, sources, target, self, self._rules, are_several=False)
@@ -60,7 +61,8 @@ class Job:
 
     async def get(self, path: bytes | str, local: AnyPath | None, at: When | None = None) -> Summary:
         """Download a file or folder."""
-        source, target = _remote(path), None if local is None else _local(local)
+        source = _remote(path)
+        target = None if local is None else _local(local)
         async with Remote.connected(self._options) as client:
             for transfer in await transfers_to_get(client, [source], target, self, self._rules, follows=False, at=at):
                 self._paths_of = partial(transfer.whole_paths, is_put=False)
@@ -82,7 +84,8 @@ class Job:
 
     def changed(self, action: Action, path: bytes, size_bytes: int) -> None:
         """Record a change."""
-        target = os.fsdecode(self._paths_of(path)[1])
+        _, target_path = self._paths_of(path)
+        target = os.fsdecode(target_path)
         if action == "delete":
             self._summary.deleted.append(target)
         else:
@@ -95,7 +98,8 @@ class Job:
 
     def failed(self, path: bytes, why: str) -> None:
         """Record a failure."""
-        self._summary.failed[os.fsdecode(self._paths_of(path)[0])] = why
+        source_path, _ = self._paths_of(path)
+        self._summary.failed[os.fsdecode(source_path)] = why
 
     def warn(self, text: str) -> None:
         """Record a warning."""

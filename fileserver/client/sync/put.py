@@ -53,7 +53,8 @@ class Put:
         transfer = self._transfer
         transfer.directory.open()
         tree = transfer.local_files()
-        self._local, self._remote = tree.files, await transfer.remote_files()
+        self._local = tree.files
+        self._remote = await transfer.remote_files()
         refused = self._refused(tree)
         extra = self._extra(refused) if self._rules.deletes else []
         refused |= await self._conflicts({*extra})
@@ -64,11 +65,9 @@ class Put:
             if refused.keys().isdisjoint(ancestors_of(path)):
                 self._report.failed(path, why)
         blocked = {path for path in refused if is_directory(path)}
-        accepted = [
-            path
-            for path in tree.files
-            if path not in refused and not (blocked and not blocked.isdisjoint(ancestors_of(path)))
-        ]
+        accepted = [path for path in tree.files if path not in refused]
+        if blocked:
+            accepted = [path for path in accepted if blocked.isdisjoint(ancestors_of(path))]
         self._parents = parents_of(accepted)
         # Directories go first, so that nobody gets the files of a private one without its mode.
         directories = {path: 0 for path in accepted if is_directory(path) and self._needs_marker(path)}
@@ -80,7 +79,9 @@ class Put:
             self._report.failed(b"", "nothing was deleted, because some files couldn't be uploaded")
         elif extra:
             # Folders go last, for the same reason as above.
-            for paths in ([each for each in extra if not is_directory(each)], filter(is_directory, extra)):
+            files = [path for path in extra if not is_directory(path)]
+            folders = [path for path in extra if is_directory(path)]
+            for paths in (files, folders):
                 await for_each(dict.fromkeys(paths, 0), self._delete, self._report)
 
     def _refused(self, tree: Tree) -> dict[bytes, str]:
@@ -136,7 +137,8 @@ class Put:
 
     async def _conflicts(self, extra: set[bytes]) -> dict[bytes, str]:
         """Return the local files that would end up next to a folder of the same name, and the other way round."""
-        staying, transfer = self._remote.paths - extra, self._transfer
+        staying = self._remote.paths - extra
+        transfer = self._transfer
         roots = {name_of(transfer.roots[root]): root for root in (transfer.roots.keys() & self._local) - staying}
         advice = (
             "--delete has to keep it, so delete it with rm" if self._rules.deletes else "delete it, or use --delete"
@@ -156,14 +158,16 @@ class Put:
             return False
         if path not in self._parents:
             return True
-        local, remote = self._local[path], self._remote.files.get(path)
+        local = self._local[path]
+        remote = self._remote.files.get(path)
         if is_foreign(self._transfer, local):
             return False
         stored = USUAL_DIRECTORY_PERMISSIONS if remote is None or remote.permissions is None else remote.permissions
         return permissions_of(local.mode) != stored
 
     async def _put_directory(self, path: bytes, _: Meter) -> None:
-        local, remote = self._local[path], self._remote.files.get(path)
+        local = self._local[path]
+        remote = self._remote.files.get(path)
         if remote is not None and not remote.size_bytes and await self._keep(path, local, remote):
             return
         if not self._rules.is_dry_run:
@@ -171,7 +175,9 @@ class Put:
         self._report.changed("put", path, 0)
 
     async def _put_file(self, path: bytes, meter: Meter) -> None:
-        directory, local, remote = self._transfer.directory, self._local[path], self._remote.files.get(path)
+        directory = self._transfer.directory
+        local = self._local[path]
+        remote = self._remote.files.get(path)
         if remote is not None and await self._keep(path, local, remote):
             return
         if self._rules.is_dry_run:
@@ -230,15 +236,20 @@ class Put:
         return True
 
     async def _write(self, path: bytes, content: bytes | _Source, local: LocalFile, digests: Digests) -> None:
-        transfer, mode, remote = self._transfer, local.mode, self._remote.files.get(path)
+        transfer = self._transfer
+        mode = local.mode
+        remote = self._remote.files.get(path)
         remote_path = transfer.remote_path(path)
         if stat.S_ISLNK(mode):  # Programs that don't know links make a regular file with these permissions.
             mode = stat.S_IFLNK | 0o644
-        elif remote and not remote.is_link and is_foreign(transfer, local) and not self._rules.is_forced:
+        elif remote and not remote.is_link and not self._rules.is_forced:
+            has_made_up_mode = is_foreign(transfer, local)
             # A trip over a USB stick mustn't make a private file public.
-            mode = mode if remote.permissions is None else stat.S_IFMT(mode) | remote.permissions
+            if has_made_up_mode and remote.permissions is not None:
+                mode = stat.S_IFMT(mode) | remote.permissions
         attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()
-        client, name = transfer.client, name_of(remote_path)
+        client = transfer.client
+        name = name_of(remote_path)
         version: int | None = remote.version if remote else 0
         while version is not None:  # The condition spares a lock that was taken since the listing.
             with suppress(VersionError, NoSuchFileError):
@@ -271,7 +282,9 @@ class _Source:
         self._file: Final = file
         self._meter: Final = meter
         self.described: Final = LocalFile.of(os.fstat(file.fileno()))
-        self.seek, self.tell, self.seekable = file.seek, file.tell, file.seekable
+        self.seek = file.seek
+        self.tell = file.tell
+        self.seekable = file.seekable
 
     def read(self, size: int, /) -> bytes:
         """Return the next piece."""

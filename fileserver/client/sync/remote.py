@@ -77,7 +77,8 @@ class Remote(Operations):
     async def check_status(self) -> None:
         """Find out whether the cluster has damaged content."""
         status = ServerStatus.parse(await self.status())
-        self.has_damage |= bool(status.content.damaged_files)
+        if status.content.damaged_files:
+            self.has_damage = True
 
     async def prepare_writes(self) -> None:
         """Have files keep their owners, and use the leader, so that no other server has to forward the content."""
@@ -101,7 +102,8 @@ class Remote(Operations):
 
     async def go_back(self, path: bytes, at: int | datetime, *, skips_unknown: bool) -> bytes | None:
         """Show an instant of the past from now on. Return the file that had a path then, or else the folder."""
-        if is_too_long(name := name_of(path)):
+        name = name_of(path)
+        if is_too_long(name):
             return None
         found = await locate(self.session, name, at, prefers_folder=False, skips_unknown=skips_unknown)
         # A date stands for each source's last change. The latest of those shows all sources as they were at that date.
@@ -130,7 +132,8 @@ def remote_file(name: Name, file: File) -> RemoteFile:
     if mtime_ns is None and file.modified_us:
         mtime_ns = file.modified_us * 1000
     mode = mode_in(attributes, is_folder=is_directory(name))
-    permissions, is_link = (None, False) if mode is None else (permissions_of(mode), stat.S_ISLNK(mode))
+    permissions = None if mode is None else permissions_of(mode)
+    is_link = mode is not None and stat.S_ISLNK(mode)
     checksum = checksum_in(attributes)
     implies_directories = mode is not None and attributes[MODE_ATTRIBUTE].startswith("0")
     return RemoteFile(
@@ -143,7 +146,7 @@ def remote_file(name: Name, file: File) -> RemoteFile:
         is_link,
         checksum,
         implies_directories,
-        None if file.size else SPECIAL_KINDS.get(stat.S_IFMT(exact_mode_in(attributes))),
-        checksum_in(attributes, prefers_hash=True),
-        bool(file.deadline_us),
+        special_kind=None if file.size else SPECIAL_KINDS.get(stat.S_IFMT(exact_mode_in(attributes))),
+        strongest_checksum=checksum_in(attributes, prefers_hash=True),
+        expires=bool(file.deadline_us),
     )

@@ -67,7 +67,8 @@ async def revert_all(
         try:
             async with explaining_gaps(session, prefix, instant.version, is_prefix=True):
                 command = RevertAll(prefix, instant.version)
-                return expect(int, await patiently(session, lambda: session.call(Proposal((command,))))), Unknown()
+                reply = await patiently(session, lambda: session.call(Proposal((command,))))
+                return expect(int, reply), Unknown()
         except GoneError:
             if not skips_unknown:
                 raise
@@ -88,13 +89,15 @@ async def compare(
     folder = path_of(prefix[: prefix.rfind(b"/") + 1])
 
     async def list_paths() -> set[bytes]:
-        now, then = await select(session, prefix), await select(session, prefix, at=version, skips_unknown=True)
+        now = await select(session, prefix)
+        then = await select(session, prefix, at=version, skips_unknown=True)
         return {*map(now.relative, (*now.names, *then.names, *then.unknown.names))}
 
     meant = await corrected(exclusions, [folder], lambda path: folder in (path, path_of(path)), list_paths, warn)
     now = await select(session, prefix, meant)
     then = await select(session, prefix, meant, at=version, skips_unknown=skips_unknown)
-    unknown, differences = set(then.unknown.names), []
+    unknown = set(then.unknown.names)
+    differences = []
     # Usually few of the files have changed, and the gateway answers nobody while it goes through the names.
     for name in now.changed_since(then):
         if name in unknown or now.leaves_alone(name):
@@ -131,11 +134,14 @@ async def _is_same(session: AnySession, difference: Difference) -> bool:
 
 def _refuse_clashes(then: Selection, now: Selection, differences: Sequence[Difference]) -> None:
     """Refuse to bring back a file or folder next to a namesake that is left alone."""
-    returning, deleted = [it.name for it in differences if not it.new], {it.name for it in differences if not it.old}
+    returning = [it.name for it in differences if not it.new]
+    deleted = {it.name for it in differences if not it.old}
     if not returning:
         return
     clashes = {each.removesuffix(b"/") for each in obstacles_among(now.names - deleted, returning)}
-    if clashes and (clashes := clashes - namesakes_in(then.names) - namesakes_in(now.names)):
+    if clashes:  # Names that were shared then, or are now, may stay so.
+        clashes -= namesakes_in(then.names) | namesakes_in(now.names)
+    if clashes:
         raise ClashError(
             f"{min(clashes).decode()} would be both a file and a folder, because the present one is excluded, unknown "
             "or a lock: first delete it, or exclude both"
@@ -148,7 +154,10 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
         await session.call(MayWrite(prefix))
     await require_upgraded(session)
     await refuse_locked(session, [each.name for each in differences])
-    parts, done = [sorted(differences, key=lambda each: database_of(each.name))] if differences else [], 0
+    if not differences:
+        return 0
+    parts = [sorted(differences, key=lambda each: database_of(each.name))]
+    done = 0
     while parts:
         part = parts.pop()
         if len(part) > TRANSACTION_FILES:
@@ -161,8 +170,8 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
             done += len(part)
         except ClientError as error:
             is_missing = isinstance(error, NoSuchFileError)
-            if (half := len(part) // 2) and (is_missing or error.reason is Reason.TOO_MUCH_WORK):
-                parts += _cut(part, half)
+            if len(part) > 1 and (is_missing or error.reason is Reason.TOO_MUCH_WORK):
+                parts += _cut(part, len(part) // 2)
             elif is_missing and part[0].old is None:
                 continue  # Somebody else has deleted the file since it was listed.
             elif done:
@@ -174,7 +183,9 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
 
 def _cut(part: list[Difference], at: int) -> tuple[list[Difference], list[Difference]]:
     """Return the end and the beginning of a list. If possible, a database stays together with its companions."""
-    at = bisect_left(part, database_of(part[at].name), key=lambda each: database_of(each.name)) or at
+    database_start = bisect_left(part, database_of(part[at].name), key=lambda each: database_of(each.name))
+    if database_start > 0:
+        at = database_start
     return part[at:], part[:at]
 
 

@@ -78,9 +78,11 @@ class Target:
 
     def open(self, permissions: int | None) -> bool:
         """Open the directory, and return whether it had to be created. It then has at most these permissions."""
-        missing, path = [], os.path.abspath(self._directory.path)
+        missing = []
+        path = os.path.abspath(self._directory.path)
         while not os.path.lexists(path):
-            missing.append(path := os.path.dirname(path))
+            path = os.path.dirname(path)
+            missing.append(path)
         if missing:
             os.makedirs(self._directory.path, _initial(permissions), exist_ok=True)
         for parent in missing:
@@ -89,7 +91,8 @@ class Target:
         self._directory.open()
         self._flush_errno = None
         with self._directory.opened(b"") as top:
-            self._top_device, self._written_files = os.fstat(top).st_dev, 0
+            self._top_device = os.fstat(top).st_dev
+            self._written_files = 0
         return bool(missing)
 
     @asynccontextmanager
@@ -133,7 +136,9 @@ class Target:
 
     async def publish_group(self) -> None:
         """Flush the files that are waiting, and give them their names."""
-        group, self._group, self._group_bytes = self._group, {}, 0
+        group = self._group
+        self._group = {}
+        self._group_bytes = 0
         try:
             if group:
                 await anyio.to_thread.run_sync(self._flush_top)
@@ -217,7 +222,10 @@ class Target:
     def remove(self, path: bytes) -> None:
         """Remove a file, a link or an empty directory."""
         with self._changing(path) as (directory, name), suppress(FileNotFoundError):
-            (os.rmdir if is_directory(path) else os.unlink)(name, dir_fd=directory)
+            if is_directory(path):
+                os.rmdir(name, dir_fd=directory)
+            else:
+                os.unlink(name, dir_fd=directory)
         self._unflushed.discard(path)
         self._unlocked.pop(path, None)
 
@@ -239,7 +247,9 @@ class Target:
                 permissions |= before.st_mode & stat.S_ISGID
             if permissions == stat.S_IMODE(before.st_mode):
                 permissions = None
-            after = self._set_metadata(descriptor, permissions, None if mtime_ns == before.st_mtime_ns else mtime_ns)
+            if mtime_ns == before.st_mtime_ns:
+                mtime_ns = None
+            after = self._set_metadata(descriptor, permissions, mtime_ns)
         self._unflushed.add(path)
         return (after.st_mode, after.st_mtime_ns) != (before.st_mode, before.st_mtime_ns)
 
@@ -258,7 +268,8 @@ class Target:
     def _inherit(self, descriptor: int, new: Replacement) -> int | None:
         """Give a file the owner, group and access control list of the one that it replaces. Return its permissions."""
         permissions = new.permissions
-        if (old := new.old) is None or not stat.S_ISREG(old.mode):
+        old = new.old
+        if old is None or not stat.S_ISREG(old.mode):
             return permissions
         status = os.fstat(descriptor)
         if status.st_gid != old.group:
@@ -321,7 +332,8 @@ class Target:
 
     def tidy(self) -> None:
         """Remove unfinished files, and make directories read-only again. A signal handler may call this."""
-        self._group, self._group_bytes = {}, 0
+        self._group = {}
+        self._group_bytes = 0
         for temporary in [*self._unfinished]:
             self._discard(temporary)
         for path, mode in [*self._unlocked.items()]:
@@ -345,7 +357,9 @@ class Target:
             # Other file systems can only be mounted on directories.
             found = {path: self._directory.find(path) for path in paths if is_directory(path)}
             elsewhere = {path for path, file in found.items() if file and file.device != self._top_device}
-            paths = [path for path in paths if path in elsewhere or parent_of(path) in elsewhere] if elsewhere else ()
+            if not elsewhere:
+                return
+            paths = [path for path in paths if path in elsewhere or parent_of(path) in elsewhere]
         for path in paths:
             try:
                 with _closing(self._directory.open_entry(path)) as descriptor:

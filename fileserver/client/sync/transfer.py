@@ -75,12 +75,16 @@ class Transfer:
 
     def whole_paths(self, path: bytes, *, is_put: bool) -> tuple[bytes, bytes]:
         """Return the paths of the source and the target, as the user is told them."""
-        local, remote = as_folder(self.directory.path) + path, self.remote_path(path) if path else self.prefix
+        local = as_folder(self.directory.path) + path
+        remote = self.remote_path(path) if path else self.prefix
         return (local, remote) if is_put else (remote, local)
 
     def root_of(self, path: bytes) -> bytes:
         """Return the root that a path belongs to."""
-        return b"" if b"" in self.roots else path[: path.find(b"/") + 1] or path
+        if b"" in self.roots:
+            return b""
+        first, slash, _ = path.partition(b"/")
+        return first + slash
 
     def is_excluded(self, path: bytes) -> bool:
         """Return whether a path is left alone."""
@@ -88,7 +92,8 @@ class Transfer:
 
     def for_patterns(self, path: bytes) -> bytes:
         """Return a path as patterns see it: with its root's name in the cluster, which differs for a link."""
-        if (root := self.root_of(path)) and root in self.roots:
+        root = self.root_of(path)
+        if root and root in self.roots:
             path = last_of(self.roots[root]) + path[len(root.removesuffix(b"/")) :]
         return path
 
@@ -110,7 +115,9 @@ class Transfer:
 
     async def remote_files(self, *, skips_unknown: bool = False, takes_named_locks: bool = False) -> RemoteTree:
         """List the remote side, each root at one instant. Raises UnknownPastError."""
-        session, exclusions, instant = self.client.session, self.rules.exclusions, self.client.shown_instant
+        session = self.client.session
+        exclusions = self.rules.exclusions
+        instant = self.client.shown_instant
         at = None if instant is None else instant.version
 
         async def selected(root: bytes) -> Selection:
@@ -120,7 +127,8 @@ class Transfer:
             top = parent_of(name) if root else name
             return await select(session, name, exclusions, at=at, skips_unknown=skips_unknown, top=top)
 
-        tree, unknown = RemoteTree({}, {}, {}, Unknown()), Unknown()
+        tree = RemoteTree({}, {}, {}, Unknown())
+        unknown = Unknown()
         for root, selection in (await gathered(selected, self.roots)).items():
             paths = {name: root + path_of(name)[len(self.roots[root]) :] for name in selection.names}
             tree.files.update((paths[name], remote_file(name, file)) for name, file in selection.files.items())
