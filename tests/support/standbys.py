@@ -1,6 +1,5 @@
 """Runs a standby step by step, and shows the files of a cluster in a form that can be compared."""
 
-import math
 import time
 from contextlib import closing, contextmanager
 from hashlib import sha256
@@ -25,13 +24,13 @@ def step_until(standby, condition):
 
 def catch_up(standby, source):
     version = source.status()["version"]
-    step_until(standby, lambda: standby.report()[0] is not None and standby.report()[0] >= version)
+    step_until(standby, lambda: standby.report() is not None and standby.report().version >= version)
 
 
 def cover_now(standby):
     """Wait until the standby reports that it has all changes up to now."""
     began = time.monotonic()
-    step_until(standby, lambda: (standby.report()[1] or math.inf) < time.monotonic() - began)
+    step_until(standby, lambda: standby.report() and standby.report().behind_seconds < time.monotonic() - began)
 
 
 def files_of(client, prefix=""):

@@ -14,8 +14,9 @@ from fileserver.model.files import FLAGS_ATTRIBUTE, MICROSECONDS, MTIME_ATTRIBUT
 from fileserver.model.metadata import parse_mtime
 from fileserver.model.queries import Log
 
-ABSENT: Final = File(0, 0, 0, b"")
-EXPIRED: Final = File(0, 1, 0, b"")
+ABSENT: Final = File(version=0, deadline_us=0, size=0, content=b"")
+"""Stands for an original that doesn't exist. No real file has version 0."""
+EXPIRED: Final = File(version=0, deadline_us=1, size=0, content=b"")
 """Like `ABSENT`, but the copy has to go even if nothing is deleted."""
 EARLY_US_MAX: Final = 1_500_000
 LATE_US_MAX: Final = 2_500_000
@@ -32,15 +33,20 @@ def looks_alike(original: File, copy: File, *, needs_date: bool) -> bool:
 
     With ``needs_date``, the copy must also have the original's date.
     """
-    ours, theirs = dict(original.attributes), dict(copy.attributes)
+    ours = dict(original.attributes)
+    theirs = dict(copy.attributes)
     ours[FLAGS_ATTRIBUTE] = theirs[FLAGS_ATTRIBUTE] = ""
     if MTIME_ATTRIBUTE not in ours:
         date = theirs.pop(MTIME_ATTRIBUTE, "")
-        if needs_date and (parse_mtime(date) or 0) // 1000 != original.modified_us:
+        if needs_date and _mtime_us(date) != original.modified_us:
             return False
-    elif MTIME_ATTRIBUTE not in theirs and (parse_mtime(ours[MTIME_ATTRIBUTE]) or 0) // 1000 == copy.modified_us:
+    elif MTIME_ATTRIBUTE not in theirs and _mtime_us(ours[MTIME_ATTRIBUTE]) == copy.modified_us:
         del ours[MTIME_ATTRIBUTE]  # The original was copied from there.
     return original.size == copy.size and ours == theirs
+
+
+def _mtime_us(attribute: str) -> int:
+    return (parse_mtime(attribute) or 0) // 1000
 
 
 def expires_alike(original: File, copy: File, now_us: int, late_us: int = LATE_US_MAX) -> bool:
@@ -59,7 +65,9 @@ def is_due(file: File, now_us: int) -> bool:
 def spared_kind(name: Name, file: File) -> Kind | None:
     """Return what a file of the target is, unless a copy may change it. Only a lock that was copied has an mtime."""
     kind = kind_of(name, file)
-    return None if kind and kind.is_copied and MTIME_ATTRIBUTE in dict(file.attributes) else kind
+    if kind and kind.is_copied and MTIME_ATTRIBUTE in dict(file.attributes):
+        return None
+    return kind
 
 
 class Pair:
@@ -72,6 +80,11 @@ class Pair:
         self.deletes: Final = deletes
         self.checked_version = 0
         """The target's files up to this version have passed `refuse_swap`, or were sent from here."""
+
+    @property
+    def clock_offset(self) -> float:
+        """How many seconds the source's cluster clock was ahead of the target's at the last `refresh`."""
+        return self.source.status.clock - self.target.status.clock
 
     async def refresh(self) -> None:
         """Get the status of both clusters. Raises WrongSource."""
@@ -98,10 +111,15 @@ class Pair:
         if who:
             await self.source.require_all(who)
         self.require_same_source()
-        # A server that runs alone has no id, and begins without files after each restart.
-        checked = self.checked_version if (source_id := (self.source.status.cluster_id or "").encode()) else 0
-        extra = (name for name, it in copies.files.items() if name not in originals.files and it.version > checked)
-        await self.refuse_swap({n: copies.files[n] for n in extra if (copies.sources.get(n) or None) != source_id})
+        source_id = (self.source.status.cluster_id or "").encode()
+        # A standalone server has no id and restarts empty, so earlier checks prove nothing about it.
+        checked_version = self.checked_version if source_id else 0
+        extra = {}
+        for name, copy in copies.files.items():
+            is_from_source = bool(source_id) and copies.sources.get(name) == source_id
+            if name not in originals.files and copy.version > checked_version and not is_from_source:
+                extra[name] = copy
+        await self.refuse_swap(extra)
         return originals, copies
 
     def differences(
@@ -109,25 +127,42 @@ class Pair:
     ) -> dict[Name, File]:
         """Return the originals whose copies differ, and `ABSENT` for the files to delete."""
         now_us = self.source.now_us()
-        wanted = {
-            name: original
-            for name, original in originals.items()
-            if (copy := copies.get(name)) is None
-            or (original.content, flags_of(original.attributes)) != (copy.content, flags_of(copy.attributes))
-            or not looks_alike(original, copy, needs_date=needs_date)
-            or not expires_alike(original, copy, now_us, 2 * LATE_US_MAX)  # Three roundings, and the time for sending.
-        }
-        return wanted | {name: ABSENT for name in copies if self.deletes and name not in originals}
+        late_us = 2 * LATE_US_MAX  # Three roundings, and the time for sending.
+        wanted = {}
+        for name, original in originals.items():
+            copy = copies.get(name)
+            is_equal = (
+                copy is not None
+                and original.content == copy.content
+                and flags_of(original.attributes) == flags_of(copy.attributes)
+                and looks_alike(original, copy, needs_date=needs_date)
+                and expires_alike(original, copy, now_us, late_us)
+            )
+            if not is_equal:
+                wanted[name] = original
+        if self.deletes:
+            wanted |= {name: ABSENT for name in copies if name not in originals}
+        return wanted
 
     async def refuse_swap(self, extra: Mapping[Name, File]) -> None:
-        """Raise WrongSource if more of these files never came from the source than it has."""
-        foreign = {name for name, it in extra.items() if self.deletes and not kind_of(name, it)}
-        if foreign and (count := len(await self.source.listed(self.prefix, len(foreign)))) < len(foreign):
-            pages = expect(list, await self.source.session.call(Log(prefix=self.prefix)))
-            foreign -= {event.name for page in pages for event in expect(EventPage, page).events}
-            if count < len(foreign):
-                raise WrongSource(
-                    f"--delete would remove {len(foreign):,} files that never came from the source, which has only "
-                    f"{count:,} and may be empty or new, so nothing is changed: check whether --servers and --to are "
-                    "exchanged, or remove those files with bin/fs rm -r if they aren't needed"
-                )
+        """Raise WrongSource if the ``extra`` files of the target suggest that the clusters were swapped.
+
+        That is the case if those that never came from the source outnumber all the files in the source.
+        """
+        if not self.deletes:
+            return
+        foreign = {name for name, file in extra.items() if not kind_of(name, file)}
+        if not foreign:
+            return
+        count = len(await self.source.listed(self.prefix, limit=len(foreign)))
+        if count >= len(foreign):
+            return
+        # A file that appears in the source's history was deleted there, and isn't foreign.
+        pages = expect(list, await self.source.session.call(Log(prefix=self.prefix)))
+        foreign -= {event.name for page in pages for event in expect(EventPage, page).events}
+        if count < len(foreign):
+            raise WrongSource(
+                f"--delete would remove {len(foreign):,} files that never came from the source, which has only "
+                f"{count:,} and may be empty or new, so nothing is changed: check whether --servers and --to are "
+                "exchanged, or remove those files with bin/fs rm -r if they aren't needed"
+            )

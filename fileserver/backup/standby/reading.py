@@ -12,7 +12,7 @@ from fileserver.client.session import Download, Session, expect, files_in, statu
 from fileserver.model.answers import DumpHead, Excerpt, FilePage, LostFile
 from fileserver.model.contents import bytes_of
 from fileserver.model.digests import BLOCK_BYTES, digest_of
-from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS, File, Name, as_file
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS, File, Name
 from fileserver.model.queries import Dump, GetStatus, ListFiles, ReadRange
 from fileserver.model.status import ServerStatus
 from fileserver.protocol.reply_parser import End
@@ -65,8 +65,12 @@ class Side:
         """Describe the files with a prefix, or one version of a file."""
         query = Dump(prefix, with_details=True, skips_lost=True, with_digests=True, version=version)
         with await self.session.download(query) as download:
-            found, now_us = Inventory(expect(DumpHead, download.item).version, {}, [], {}), self.now_us()
-            while not isinstance(item := await download.receive(), End):
+            found = Inventory(expect(DumpHead, download.item).version, files={}, lost=[], sources={})
+            now_us = self.now_us()
+            while True:
+                item = await download.receive()
+                if isinstance(item, End):
+                    break
                 if isinstance(item, LostFile):
                     found.lost.append(item.name)
                     continue
@@ -74,9 +78,11 @@ class Side:
                     description = bytes_of(file.content)
                     if download.streamed_bytes:
                         description = b"".join([block async for block in _blocks_in(download)])
-                    size, found.sources[name], digests = description.split(b" ", 2)
-                    found.files[name] = _dated(as_file((*file[:2], int(size), digests, *file[4:])), now_us)
-        found.files.update(lost := await self.look_up(found.lost))
+                    size, source_id, digests = description.split(b" ", 2)
+                    found.sources[name] = source_id
+                    found.files[name] = _dated(file._replace(size=int(size), content=digests), now_us)
+        lost = await self.look_up(found.lost)
+        found.files.update(lost)
         self.lost.update(file.version for file in lost.values())
         return found
 
@@ -95,7 +101,8 @@ class Side:
 
     async def listed(self, prefix: Name, limit: int | None = None) -> dict[Name, File]:
         """Return files without their content and flags."""
-        now_us, listing = self.now_us(), await self.session.call(ListFiles(prefix, b"", limit, with_details=True))
+        now_us = self.now_us()
+        listing = await self.session.call(ListFiles(prefix, b"", limit, with_details=True))
         return {name: _dated(file, now_us) for name, file in files_in(listing)}
 
     async def look_up(self, names: Iterable[Name], length: int = 0) -> dict[Name, File]:
@@ -104,8 +111,11 @@ class Side:
 
     async def fetch(self, files: Mapping[Name, File]) -> dict[Name, File]:
         """Return those of these versions that can be read, with their flags, and with the content of small ones."""
-        lengths = ((name, it.version, BLOCK_BYTES * (it.size <= BLOCK_BYTES)) for name, it in files.items())
-        return await self._read([ReadRange(name, 0, size, at, True, with_flags=True) for name, at, size in lengths])
+        queries = []
+        for name, file in files.items():
+            length = BLOCK_BYTES if file.size <= BLOCK_BYTES else 0
+            queries.append(ReadRange(name, 0, length, file.version, with_details=True, with_flags=True))
+        return await self._read(queries)
 
     async def _read(self, queries: list[ReadRange]) -> dict[Name, File]:
         files = {}
@@ -125,8 +135,10 @@ def _dated(file: File, now_us: int) -> File:
 
 async def _blocks_in(download: Download) -> AsyncIterator[bytes]:
     buffer = bytearray()
-    while (piece := await download.read()) or buffer:
+    while piece := await download.read():
         buffer += piece
-        while len(buffer) >= (BLOCK_BYTES if piece else 1):
+        while len(buffer) >= BLOCK_BYTES:
             yield bytes(buffer[:BLOCK_BYTES])
             del buffer[:BLOCK_BYTES]
+    if buffer:
+        yield bytes(buffer)

@@ -31,16 +31,22 @@ class RuleCopier:
         self._copied: dict[Name, SetRule] = {}
 
     async def copy(self, *, looks_again: bool = False, is_dry_run: bool = False) -> list[Name]:
-        """Add and extend rules in the target, and return their prefixes. Usually only a change of ours causes that."""
-        ours, changed = await self._rules_of(self._pair.source), list[Name]()
-        if ours == ({} if looks_again else self._copied):
+        """Add and extend rules in the target, and return their prefixes.
+
+        The target is checked only if the source's rules have changed since the last call, or with ``looks_again``.
+        """
+        ours = await self._rules_of(self._pair.source)
+        changed = list[Name]()
+        known = {} if looks_again else self._copied
+        if ours == known:
             return changed
         theirs = await self._rules_of(self._pair.target)
         self._pair.require_same_source()
         # Narrow rules go first. After an interruption, they would otherwise seem to shorten the wide ones.
         for prefix, rule in reversed(ours.items()):
             covering = next((prefix[:end] for end in range(len(prefix), -1, -1) if prefix[:end] in theirs), prefix)
-            shown, longer = prefix.decode(errors="replace"), _longer(rule, theirs.get(covering, rule))
+            shown = prefix.decode(errors="replace")
+            longer = _longer(rule, theirs.get(covering, rule))
             if longer != rule:
                 self._warn(f"the standby's rule for {shown!r} keeps more than ours: change it there with bin/fs keep")
             try:
@@ -61,7 +67,8 @@ class RuleCopier:
 
     async def _rules_of(self, side: Side) -> dict[Name, SetRule]:
         """Return the rules in force. The one that covers the whole prefix is narrowed to that."""
-        rule_set, rules = rule_set_in(await side.session.call(ListRules(self._pair.prefix))), {}
+        rule_set = rule_set_in(await side.session.call(ListRules(self._pair.prefix)))
+        rules = {}
         if side is self._pair.source and (rule_set.lifecycles or rule_set.buckets):
             self._warn("lifecycle rules and the settings of buckets aren't copied: set them in the standby through S3")
         for rule in sorted(rule_set.rules):
@@ -73,6 +80,12 @@ class RuleCopier:
 
 def _longer(ours: SetRule, theirs: SetRule) -> SetRule:
     """Return the rule that keeps all that either one does."""
-    limits = (ours.age_us, theirs.age_us), (ours.versions, theirs.versions)
     state = theirs.state if theirs.state == RuleState.KEEPING else ours.state
-    return SetRule(ours.name, state, *(max(each) if all(each) else 0 for each in limits))
+    return SetRule(ours.name, state, _looser(ours.age_us, theirs.age_us), _looser(ours.versions, theirs.versions))
+
+
+def _looser(limit: int, other: int) -> int:
+    """Return the higher of two limits, where 0 means unlimited."""
+    if limit == 0 or other == 0:
+        return 0
+    return max(limit, other)

@@ -264,7 +264,7 @@ def test_the_delay_grows_while_the_standby_is_down_although_nothing_changes(sour
             running.close()
             ended_at = time.monotonic()
             step_until(standby, lambda: standby.problem)
-            assert time.monotonic() - ended_at <= standby.report()[1]
+            assert time.monotonic() - ended_at <= standby.report().behind_seconds
 
 
 @pytest.mark.parametrize("size", [1, 1000, 200_000])

@@ -239,7 +239,8 @@ def test_a_standby_neither_replaces_nor_deletes_its_own_locks(client, operator):
             step_until(standby, lambda: standby.problem)
             client.write("t/own", b"1"), client.delete("t/own"), client.write("t/a", b"2"), client.write("t/z", b"1")
             step_until(standby, lambda: operator.exists("t/z"))
-            assert (standby.report(), standby.problem[:15]) == ((None, None), "t/a: not copied")
+            assert standby.report() is None
+            assert standby.problem.startswith("t/a: not copied")
             assert [operator.stat(name).version for name in ("t/a", "t/own")] == [a.version, own.version]
         catch_up(standby, client)
     assert operator.read("t/a").content == b"2"
@@ -251,7 +252,7 @@ def test_a_standby_gets_no_lock_without_expiry_from_a_kept_version(client, opera
         catch_up(standby, client)
         with client.lock("t/lock"):
             pass
-        while standby.report()[0] < client.status()["version"]:
+        while standby.report().version < client.status()["version"]:
             run(standby.step())
             assert all(file.expires_in_seconds for file in operator.list("t/"))
 
@@ -272,7 +273,7 @@ def test_a_standby_needs_the_whole_prefix_for_as_long_as_it_runs(as_anna, client
             operator.users.change("anna", read=["t/open/"])
             version = operator.write("t/hidden", b"3")
             step_until(standby, lambda: standby.problem)
-            assert standby.report()[0] < version
+            assert standby.report().version < version
             operator.users.change("anna", read=["t/"])
             catch_up(standby, operator)
     assert client.read("t/hidden").content == b"3"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
-from fileserver.backup.standby import following
 from fileserver.backup.standby.comparing import Pair, looks_alike
+from fileserver.backup.standby.watching import Watch
 from fileserver.store.tables.amendments import Amendments
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
@@ -52,9 +52,9 @@ class StandbyFollowsAcrossGap(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Ignore a reset."""
-        note = following.Standby._note  # noqa: SLF001
+        note = Watch.note
 
         def without_resets(self, changes, files):
             note(self, [each for each in changes if each.what != "reset"], files)
 
-        return patch.object(following.Standby, "_note", without_resets)
+        return patch.object(Watch, "note", without_resets)

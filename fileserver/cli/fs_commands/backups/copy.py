@@ -100,16 +100,23 @@ def copy(
 
 async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -> None:
     """Say what was copied and what wasn't, and fail if the target lacks data that the user may read."""
-    once, changing = Pass(pair, bar), list[Name]()
+    once = Pass(pair, bar)
+    changing = list[Name]()
     with bar.shown():
         await once.compare()
-        rules = await RuleCopier(pair, warn).copy(is_dry_run=is_dry_run) if pair.deletes else []
+        rules = []
+        if pair.deletes:
+            rules = await RuleCopier(pair, warn).copy(is_dry_run=is_dry_run)
         if not is_dry_run:
             changing = await once.send()
-    sender, lost = once.sender, once.originals.lost
+    sender = once.sender
+    lost = once.originals.lost
 
     def say(text: str, **values: object) -> None:
-        print_json(**values) if as_json else print(one_line(text, sys.stdout))
+        if as_json:
+            print_json(**values)
+        else:
+            print(one_line(text, sys.stdout))
 
     if is_dry_run:
         changes = [("copy" if it.version else "delete", name) for name, it in once.planned().items()]
@@ -125,17 +132,23 @@ async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -
         copied = len(once.originals.files.keys() - {*lost, *sender.skipped, *sender.blocked}) - sender.vanished
         expired = f"; {sender.vanished:,} expired in the meantime" if sender.vanished else ""
         say(f"{counted(copied, 'file')} copied{expired}", copied=copied, expired=sender.vanished)
+    await _report_omissions(pair, once, changing)
+
+
+async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) -> None:
+    """Warn of everything that wasn't copied, and fail if that includes data."""
+    sender = once.sender
     if not pair.deletes and rule_set_in(await pair.source.session.call(ListRules(pair.prefix))):
         warn("rules, kept versions and the settings of buckets weren't copied: only backup and restore move these")
     if not await may_read_all(pair.source.session, pair.prefix):
         warn("warning: the user has no permission to read the whole prefix, so only the readable part was copied")
-    if not pair.deletes and sender.read_ahead_at >= 0:
+    if not pair.deletes and sender.read_ahead_at is not None:
         warn("warning: files changed during the copy, which isn't of one instant: raise history_bytes, or copy again")
     for name, kind in sender.skipped.items():
         warn(f"skipped, because it is {kind.noun}: {path_in_backup(name)}")
     for name, kind in sender.blocked.items():
         warn(f"{path_in_backup(name)}: not copied, because the other cluster has {kind.noun} of this name; try later")
-    fail_if_lost(lost, "copied")
+    fail_if_lost(once.originals.lost, "copied")
     if changing:
         what = f"{counted(len(changing), 'file')} such as {path_in_backup(changing[0])}"
         warn(f"the clusters aren't equal, because {what} changed again: stop the programs that write, and try again")
@@ -145,6 +158,7 @@ async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -
 
 def _client_of_other(cluster: ClusterAccess, servers: Sequence[Address], tls: TlsFiles | None) -> Client:
     """Return a client of another cluster, which has its own user and must never see this cluster's token."""
-    user, token = setting("to-user"), read_secret(None, "to-token")
+    user = setting("to-user")
+    token = read_secret(None, "to-token")
     auth = (user, token) if user and token else None
     return Client(servers, timeout_seconds=cluster.timeout_seconds, tls=tls or cluster.tls_for(servers), auth=auth)

@@ -20,8 +20,9 @@ _REPORT_SECONDS: Final = 10.0
 
 def follow(pair: Pair, *, as_json: bool) -> None:
     """Keep the target equal to the source until a signal arrives. Raises ClientError and WrongSource."""
-    standby, stopped = Standby(pair, warn), threading.Event()
-    # A step can take long, and just then the delay matters.
+    standby = Standby(pair, warn)
+    stopped = threading.Event()
+    # Report from a thread, because the lag matters most while a step takes long.
     reporter = threading.Thread(target=_report, args=(standby, stopped, as_json))
     reporter.start()
     try:
@@ -38,25 +39,34 @@ def _report(standby: Standby, stopped: threading.Event, as_json: bool) -> None:
     printed_at = time.monotonic()
     printed_version = last_version = last_problem = None
     while not stopped.wait(_LOOK_SECONDS):
-        version, problem = standby.report()[0], standby.problem
+        report = standby.report()
+        version = report.version if report else None
+        problem = standby.problem
         if problem and problem != last_problem:
             warn(f"{problem}; trying again")
         is_news = version != printed_version and (version == last_version or printed_version is None)
         if is_news or problem != last_problem or time.monotonic() >= printed_at + _REPORT_SECONDS:
-            printed_version, printed_at = version, time.monotonic()
+            printed_version = version
+            printed_at = time.monotonic()
             try:
                 _print(standby, as_json=as_json)
             except OSError:  # A full disk for the log is no reason to stop copying.
                 discard_output()
-        last_version, last_problem = version, problem
+        last_version = version
+        last_problem = problem
 
 
 def _print(standby: Standby, *, as_json: bool) -> None:
-    (version, seconds), copied, deleted = standby.report(), standby.sender.copied, standby.sender.deleted
+    report = standby.report()
+    copied = standby.sender.copied
+    deleted = standby.sender.deleted
     if as_json:
-        behind = seconds and round(seconds, 3)
+        version = report.version if report else None
+        behind = round(report.behind_seconds, 3) if report else None
         print_json(version=version, behind_seconds=behind, copied=copied, deleted=deleted, problem=standby.problem)
     else:
-        state = "catching up" if version is None else f"at version {version}, {seconds:.1f} s behind"
+        state = "catching up"
+        if report is not None:
+            state = f"at version {report.version}, {report.behind_seconds:.1f} s behind"
         print(f"{state}: {copied:,} copied, {deleted:,} deleted")
     sys.stdout.flush()

@@ -67,7 +67,8 @@ class StandbyProgram(Program):
                 while self._model is consistency.model and (driver.now() < until or self.stopped):
                     self._samples.append((driver.lease_time(), {n: len(it) for n, it in self._model.past.items()}))
                     await standby.step()
-                    if (report := standby.report())[0] is not None and self._model is consistency.model:
+                    report = standby.report()
+                    if report is not None and self._model is consistency.model:
                         self._check(*report)
         except NotAppliedError:
             pass

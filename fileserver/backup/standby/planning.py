@@ -1,0 +1,175 @@
+"""Plans the commands that create copies, and groups them into transactions. Nothing here changes the target."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from fileserver.backup.standby.comparing import Pair
+from fileserver.client.arguments import patch_command, truncate_command
+from fileserver.client.session import expect
+from fileserver.model import commands, files
+from fileserver.model.answers import Excerpt
+from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Cas, Check, Command, Touch
+from fileserver.model.contents import bytes_of
+from fileserver.model.digests import BLOCK_BYTES, DIGEST_BYTES
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MICROSECONDS, File, Name, attributes_bytes
+from fileserver.model.queries import ReadRange
+
+_PATCHES_MAX: Final = 512
+"""Patches wait in memory for their transaction. Beyond this, files are streamed whole."""
+_COMMANDS_AROUND_PATCHES: Final = 6
+
+
+class Step(NamedTuple):
+    """The commands for one file."""
+
+    name: Name
+    original: File | None
+    """None if only the expiry changes."""
+    commands: list[Command]
+    size_bytes: int = 0
+    is_streamed: bool = False
+    """Whether the last command's content has yet to be read."""
+
+
+class Base(NamedTuple):
+    """A file in the target that patches can turn into a copy."""
+
+    name: Name
+    file: File
+
+
+class Bases:
+    """Chooses what to patch. A renamed file is likely to find its content in a deleted one of the same size."""
+
+    def __init__(self, to_delete: Mapping[Name, File], lost_versions: set[int]) -> None:
+        self._lost_versions: Final = lost_versions
+        self._by_size: Final[dict[int, Base]] = {}
+        self._by_size_and_basename: Final[dict[tuple[int, bytes], Base]] = {}
+        for name, file in to_delete.items():
+            if file.size > BLOCK_BYTES and file.version not in lost_versions:
+                base = Base(name, file)
+                self._by_size[file.size] = base
+                self._by_size_and_basename[file.size, _basename(name)] = base
+
+    def find(self, name: Name, original: File, copy: File | None) -> Base | None:
+        """Return the file that most likely shares content with an original."""
+        if moved := self._by_size_and_basename.get((original.size, _basename(name))):
+            return moved
+        if renamed := self._by_size.get(original.size):
+            return renamed
+        if copy is not None and copy.version not in self._lost_versions:
+            return Base(name, copy)
+        return None
+
+
+class WritePlanner:
+    """Plans the writes of one chunk of files, which share a budget for patches."""
+
+    def __init__(self, pair: Pair, bases: Bases, spare_commands: int) -> None:
+        self._source: Final = pair.source
+        self._target: Final = pair.target
+        self._bases: Final = bases
+        self._spare_commands = spare_commands
+        """How many commands may be added to the one that each file needs."""
+        self._spare_patches = _PATCHES_MAX
+
+    async def plan(self, name: Name, original: File, copy: File | None) -> Step:
+        """Return the commands that create or replace a copy."""
+        version = copy.version if copy else 0
+        is_large = original.size > BLOCK_BYTES
+        base = self._bases.find(name, original, copy) if is_large else None
+        if base is not None:
+            step = await self._patched(name, original, version, base)
+            if step is not None:
+                self._spare_patches -= step.size_bytes // BLOCK_BYTES
+                self._spare_commands -= len(step.commands) - 1
+                return step
+        content = b"" if is_large else original.content
+        write = Cas(name, content, version, attributes=self._attributes(original))
+        return Step(name, original, [write], original.size, is_streamed=is_large)
+
+    async def _patched(self, name: Name, original: File, version: int, base: Base) -> Step | None:
+        """Plan to patch a file of the target. Return None if a full write is better, or the only way."""
+        fetched = await self._target.fetch({base.name: base.file})
+        old = fetched.get(base.name, base.file)
+        attributes = dict(self._attributes(original))
+        removals = {key: "" for key, _ in old.attributes}
+        changes = tuple(sorted((removals | attributes).items()))
+        is_settable = all(attributes.values()) and files.FLAGS_ATTRIBUTE not in dict(changes)
+        if not is_settable or attributes_bytes(changes) > ATTRIBUTES_BYTES_MAX or old.size <= BLOCK_BYTES:
+            return None
+
+        new_digests = await self._source.digests(name, original)
+        old_digests = await self._target.digests(base.name, old)
+        offsets = list(_changed_offsets(old_digests, new_digests))
+        patches_max = min(self._spare_patches, self._spare_commands - _COMMANDS_AROUND_PATCHES)
+        if len(offsets) > patches_max or len(offsets) * BLOCK_BYTES >= original.size:
+            return None
+
+        plan: list[Command] = [Check(name, version)]
+        if base.name != name:
+            plan += [Check(base.name, old.version), commands.Copy(base.name, name)]
+        if original.size < old.size:
+            plan.append(truncate_command(name, original.size))
+        for offset in offsets:
+            block = await self._source.session.call(ReadRange(name, offset, BLOCK_BYTES, original.version))
+            plan.append(patch_command(name, offset, bytes_of(expect(Excerpt, block).content)))
+        plan += [commands.SetAttributes(name, changes), Touch(name, 0)]
+        return Step(name, original, plan, len(offsets) * BLOCK_BYTES)
+
+    def _attributes(self, original: File) -> files.Attributes:
+        """Return a copy's attributes, with the date and the source as far as they fit. Only a restore can set dates."""
+        date = {}
+        if original.modified_us:
+            seconds, microseconds = divmod(original.modified_us, MICROSECONDS)
+            date[files.MTIME_ATTRIBUTE] = f"{seconds}.{microseconds:06}"
+        source = {}
+        if source_id := self._source.status.cluster_id:
+            source[files.SOURCE_ATTRIBUTE] = source_id
+        for added in (date | source, date):
+            attributes = tuple(sorted((added | dict(original.attributes)).items()))
+            if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
+                return attributes
+        return original.attributes
+
+
+def touch_step(name: Name, copy: File, seconds: int) -> Step:
+    """Return the commands that change only a copy's time to live."""
+    return Step(name, None, [Check(name, copy.version), Touch(name, seconds)])
+
+
+def transactions_of(steps: Sequence[Step], bytes_max: int) -> Iterator[list[Step]]:
+    """Split steps into as few transactions as the target's limits allow."""
+    group: list[Step] = []
+    command_count = attribute_count = size_bytes = 0
+    for step in steps:
+        step_attributes = sum(len(getattr(command, "attributes", ())) for command in step.commands)
+        fits = (
+            command_count + len(step.commands) <= TRANSACTION_COMMANDS_MAX
+            and attribute_count + step_attributes <= commands.TRANSACTION_ATTRIBUTES_MAX
+            and size_bytes + step.size_bytes <= bytes_max
+        )
+        if group and not fits:
+            yield group
+            group = []
+            command_count = attribute_count = size_bytes = 0
+        group.append(step)
+        command_count += len(step.commands)
+        attribute_count += step_attributes
+        size_bytes += step.size_bytes
+    if group:
+        yield group
+
+
+def _changed_offsets(old_digests: bytes, new_digests: bytes) -> Iterator[int]:
+    """Yield the offset of each block whose digest is new or different."""
+    for block, start in enumerate(range(0, len(new_digests), DIGEST_BYTES)):
+        digest = new_digests[start : start + DIGEST_BYTES]
+        if not old_digests.startswith(digest, start):
+            yield block * BLOCK_BYTES
+
+
+def _basename(name: Name) -> bytes:
+    return name.rpartition(b"/")[2]
