@@ -45,7 +45,15 @@ class ArchiveWriter:
         self._file: Final = file
         self._digest: Final = sha256()
         self._block: Final = bytearray()
-        self._write_through(_FIRST_LINES[4 if has_origins else 3 if has_rules else 2 if has_details else 1])
+        if has_origins:
+            format_number = 4
+        elif has_rules:
+            format_number = 3
+        elif has_details:
+            format_number = 2
+        else:
+            format_number = 1
+        self._write_through(_FIRST_LINES[format_number])
 
     def write(self, data: bytes) -> None:
         """Add data of any size."""
@@ -94,9 +102,11 @@ class ArchiveReader:
         """Yield the data. Raises BadBackup if the end is missing or, without ``passes_damage``, a checksum is wrong."""
         while True:
             start = self._offset
-            if (size_bytes := int.from_bytes(self._read(_SIZE_BYTES), "big")) > _BLOCK_BYTES_MAX:
+            size_bytes = int.from_bytes(self._read(_SIZE_BYTES), "big")
+            if size_bytes > _BLOCK_BYTES_MAX:
                 raise BadBackup(f"it is damaged at byte {start}")
-            block, checksum = self._read(size_bytes), self._digest.digest()
+            block = self._read(size_bytes)
+            checksum = self._digest.digest()
             if self._read(len(checksum)) == checksum:
                 self.checksum = checksum
             elif not self.damage:

@@ -19,7 +19,8 @@ _JUMP_BYTES: Final = 200
 
 def why_settings_are_refused(text: bytes) -> str | None:
     """Return why a restore can't set these users, quotas and rules, if so."""
-    if len(text) > (bytes_max := ALL_SETTINGS_BYTES_MAX - _JUMP_BYTES):
+    bytes_max = ALL_SETTINGS_BYTES_MAX - _JUMP_BYTES
+    if len(text) > bytes_max:
         return f"its users, quotas and rules have {len(text):,} bytes, and are limited to {bytes_max:,}"
     return why_not_storable(text)
 

@@ -25,7 +25,8 @@ class Pass:
 
     def __init__(self, pair: Pair, progress: Progress) -> None:
         self.sender: Final = Sender(pair, progress.add)
-        self._pair, self._progress = pair, progress
+        self._pair = pair
+        self._progress = progress
 
     async def compare(self) -> None:
         """Tell the `sender` what differs. Nothing is changed yet. Raises ClientError and WrongSource."""
@@ -44,14 +45,19 @@ class Pass:
         return {n: it for n, it in self.sender.wanted.items() if not self.sender.spares(n, it, copies.get(n))}
 
     async def _send(self) -> None:
-        sender, failures = self.sender, 0
+        sender = self.sender
+        failures = 0
         copies: Mapping[Name, File] | None = self._copies.files
         self._progress.start(len(sender.wanted))
         while count := len(sender.wanted):
             try:
                 await sender.send(copies, takes_latest=True)
             except (*OUTDATED, Interrupted):
-                copies, failures = None, failures + 1 if len(sender.wanted) == count else 0
+                copies = None
+                if len(sender.wanted) == count:
+                    failures += 1
+                else:
+                    failures = 0
                 if failures == _ATTEMPTS:
                     raise
 
@@ -60,7 +66,10 @@ class Pass:
         if not self._pair.deletes:
             await self._send()
             return []
-        source, target, unequal, is_confirmation = self._pair.source, self._pair.target, list[Name](), False
+        source = self._pair.source
+        target = self._pair.target
+        unequal = list[Name]()
+        is_confirmation = False
         for attempt in range(_ATTEMPTS + 1):
             if attempt:
                 await self.compare()

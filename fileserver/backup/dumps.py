@@ -56,7 +56,10 @@ class DumpedFiles:
 
     def pages(self) -> Iterator[FilePage]:
         """Yield the files in order of name. A large one has a page of its own, without its content; see `pieces`."""
-        while not isinstance(item := next(self._items), End):
+        while True:
+            item = next(self._items)
+            if isinstance(item, End):
+                return
             if isinstance(item, Fingerprints):
                 starts = range(0, len(item.packed), FINGERPRINT_BYTES)
                 self.fingerprints.extend([item.packed[at : at + FINGERPRINT_BYTES] for at in starts])
@@ -64,11 +67,15 @@ class DumpedFiles:
             if isinstance(item, LostFile):
                 self._note_lost(item.name)
                 continue
-            item, self._left_bytes = (item.item, item.size_bytes) if isinstance(item, Streamed) else (item, 0)
-            page = expect(FilePage, item)
+            if isinstance(item, Streamed):
+                self._left_bytes = item.size_bytes
+                page = expect(FilePage, item.item)
+            else:
+                self._left_bytes = 0
+                page = expect(FilePage, item)
             if self._left_out:
                 self._note_lost(*(name for name, _ in page.files if name in self._left_out))
-                page = FilePage([each for each in page.files if each[0] not in self._left_out], 0)
+                page = FilePage([(name, file) for name, file in page.files if name not in self._left_out], 0)
             if page.files:  # An empty one only shows that the server is alive.
                 yield page
             for _ in self.pieces():  # The caller has skipped the content.
@@ -76,13 +83,18 @@ class DumpedFiles:
 
     def _note_lost(self, *names: Name) -> None:
         for name in names:
-            (self.lost_versions if SEPARATOR in name else self.lost).append(name)
+            if SEPARATOR in name:
+                self.lost_versions.append(name)
+            else:
+                self.lost.append(name)
 
     def checked_pages(self) -> Iterator[FilePage]:
         """Yield the `pages`, and set `refusal`."""
         self.refusal = why_settings_are_refused(self.head.settings)
         for page in self.pages():
-            self.refusal = self.refusal or next(filter(None, starmap(why_file_is_refused, page.files)), None)
+            if not self.refusal:
+                reasons = starmap(why_file_is_refused, page.files)
+                self.refusal = next(filter(None, reasons), None)
             yield page
 
     def __iter__(self) -> Iterator[tuple[Name, File]]:
@@ -120,7 +132,9 @@ def _received(download: Download) -> Iterator[Item]:
     except NotAppliedError as error:
         why = str(error)
         if download.streamed_bytes:  # In the middle of content, closing the connection is all that a server can do.
-            path = path_of(expect(FilePage, download.item).files[0][0].partition(SEPARATOR)[0]).decode(errors="replace")
+            dumped_name, _ = expect(FilePage, download.item).files[0]
+            name, _, _ = dumped_name.partition(SEPARATOR)
+            path = path_of(name).decode(errors="replace")
             why += f" while sending {path}; bin/fs verify shows whether that is damaged"
         raise Interrupted(why) from error
 

@@ -53,14 +53,21 @@ class Record(NamedTuple):
 
     def encode(self) -> bytes:
         """Return the line, without its end."""
-        return b"sha256:%b %d %d %b %b" % (*self[:4], name_of(self.path))
+        return b"sha256:%b %d %d %b %b" % (
+            self.checksum,
+            self.size,
+            self.mtime_ns,
+            self.fingerprint,
+            name_of(self.path),
+        )
 
     @classmethod
     def parse(cls, line: bytes) -> Record:
         """Return what `encode` was given. Raises BadBackup, also for a path that leads out of the backup."""
         if match := _match_record(line):
             checksum, size, mtime_ns, fingerprint, name = match.groups()
-            if 0 not in (path := path_of(name)) and b".." not in path.split(b"/"):
+            path = path_of(name)
+            if b"\0" not in path and b".." not in path.split(b"/"):
                 return cls(checksum, int(size), int(mtime_ns), fingerprint, path)
         raise BadBackup("its manifest is malformed")
 
@@ -81,7 +88,10 @@ def write_manifest(file: BinaryIO, pieces: Iterable[bytes | Summary]) -> None:
     digest = sha256(_FIRST_LINE)
     file.write(_FIRST_LINE)
     for piece in pieces:
-        data = piece if isinstance(piece, bytes) else b"backup %d files %d lost %d\n" % piece[:3]
+        if isinstance(piece, Summary):
+            data = b"backup %d files %d lost %d\n" % (piece.number, piece.files, piece.lost)
+        else:
+            data = piece
         digest.update(data)
         file.write(data)
     file.write(digest.hexdigest().encode() + b"\n")
@@ -96,7 +106,10 @@ def summary_of(backup: Path) -> Summary | None:
             match = _find_end(file.read())
     except OSError:
         return None
-    return Summary(*map(int, (*match.groups(), head[1]))) if match and head else None
+    if match is None or head is None:
+        return None
+    number, files, lost = map(int, match.groups())
+    return Summary(number, files, lost, version=int(head[1]))
 
 
 class Manifest:
@@ -105,7 +118,8 @@ class Manifest:
     def __init__(self, file: BinaryIO) -> None:
         """Verify the file. Raises BadBackup."""
         self._file: Final = file
-        digest, left_bytes = sha256(), file.seek(0, os.SEEK_END) - _CHECKSUM_LINE_BYTES
+        digest = sha256()
+        left_bytes = file.seek(0, os.SEEK_END) - _CHECKSUM_LINE_BYTES
         file.seek(0)
         while left_bytes > 0 and (data := file.read(min(left_bytes, PIECE_BYTES))):
             digest.update(data)

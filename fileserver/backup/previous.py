@@ -32,9 +32,10 @@ class Previous:
         """Fingerprints with the offsets of their records, by the first two characters."""
         changed = 0
         for offset, record in source.manifest.records():
+            fingerprint = record.fingerprint
             if not self.is_intact(record):
                 changed += 1
-            elif len(fingerprint := record.fingerprint) == FINGERPRINT_BYTES:
+            elif len(fingerprint) == FINGERPRINT_BYTES:
                 try:
                     if (crc32(fingerprint) - run) % _RUNS_TO_VERIFY_ALL == 0:
                         source.verify_file(record)
@@ -51,7 +52,8 @@ class Previous:
         except OSError:
             return False
         # Cloud storage rounds a time only when the file is closed, and tar drops fractions of seconds.
-        now, then = found.st_mtime_ns, record.mtime_ns
+        now = found.st_mtime_ns
+        then = record.mtime_ns
         has_time = now == then or now in (then - then % 10**6, then - then % 10**9)
         return has_time and stat.S_ISREG(found.st_mode) and found.st_size == record.size
 
@@ -65,6 +67,9 @@ class Previous:
     def find(self, fingerprint: bytes) -> Record | None:
         """Return the first record with a fingerprint."""
         entries = self._entries.get(fingerprint[:2])
-        if entries is None or (at := entries.find(fingerprint)) < 0:
+        if entries is None:
+            return None
+        at = entries.find(fingerprint)
+        if at < 0:
             return None
         return self.source.manifest.record_at(int.from_bytes(entries[at + FINGERPRINT_BYTES : at + _ENTRY_BYTES]))

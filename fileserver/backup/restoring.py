@@ -68,7 +68,8 @@ class Tally:
     def add(self, name: Name, file: File) -> None:
         """Count a file or a row of a dump. Raises ValueError."""
         if SEPARATOR in name:
-            self.kept_versions += bool(row_named(name).flags & KEPT)
+            if row_named(name).flags & KEPT:
+                self.kept_versions += 1
         elif file.deadline_us:
             self.expiring_files += 1
             self.shortest_exptime = min(self.shortest_exptime, file.exptime(0))
@@ -77,7 +78,9 @@ class Tally:
 
     def missing_in(self, status: ServerStatus) -> tuple[int, int]:
         """Return how many files and kept versions a new cluster lacks, not counting files that may have expired."""
-        files = self.lasting_files + (self.expiring_files if status.clock < self.shortest_exptime else 0)
+        files = self.lasting_files
+        if status.clock < self.shortest_exptime:
+            files += self.expiring_files
         return max(files - status.files, 0), max(self.kept_versions - status.space.kept_versions, 0)
 
 
@@ -135,14 +138,28 @@ def _check(source: OpenBackup, *, may_reread: bool = True) -> Backup:
         now = Instant(dump.head.version, time.time_ns() // 1000)
         rule_set = attrs.evolve(rule_set, rules=[rule._replace(known_since=now) for rule in rule_set.rules])
     settings = attrs.evolve(settings, rule_set=rule_set)
-    files, checksum = tally.lasting_files + tally.expiring_files, source.verify()
+    files = tally.lasting_files + tally.expiring_files
+    checksum = source.verify()
     if dump.refusal:
         raise BadBackup(f"{dump.refusal}; {ONLY_FILES}")
-    orphans = [*_orphans(source.outline(), dump.lost_versions)] if dump.lost_versions and may_reread else []
+    orphans: list[Name] = []
+    if dump.lost_versions and may_reread:
+        orphans = list(_orphans(source.outline(), dump.lost_versions))
     tally.kept_versions -= len(orphans)
-    damaged = {**source.damaged, **dict.fromkeys(orphans if source.damaged else (), "it needs a damaged later one")}
-    lost = tuple(name for name in dump.lost if name not in source.damaged), (*dump.lost_versions, *orphans)
-    return Backup(dump.head.version, files, settings, checksum, dump.head.has_origins, tally, damaged, *lost)
+    damaged = dict(source.damaged)
+    if damaged:
+        damaged |= dict.fromkeys(orphans, "it needs a damaged later one")
+    return Backup(
+        version=dump.head.version,
+        files=files,
+        settings=settings,
+        checksum=checksum,
+        has_origins=dump.head.has_origins,
+        tally=tally,
+        damaged=damaged,
+        lost=tuple(name for name in dump.lost if name not in source.damaged),
+        lost_versions=(*dump.lost_versions, *orphans),
+    )
 
 
 def restore(client: Client, place: Place, progress: Progress, *, salvages: bool = False) -> Backup:
@@ -168,7 +185,8 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
         with naming("restore"):
             resumed_at = expect(int, run(client.session.call_idempotent([BeginImport(name, base)])))
             # Files may expire during the restore. The limits come at the end, with the other settings.
-            if rules := [SetRule(it.prefix, int(it.state)) for it in backup.settings.rule_set.rules if it.state]:
+            rules = [SetRule(rule.prefix, int(rule.state)) for rule in settings.rule_set.rules if rule.state]
+            if rules:
                 run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
         for is_wanted in _passes(backup, {*backup.lost_versions}):
@@ -190,7 +208,8 @@ def _require_upgraded(client: Client) -> None:
 
 def _without_passed_dates(backup: Backup, now_us: int) -> Backup:
     """Disable the lifecycle rules that would delete restored files at once. A fixed date has no days to restart."""
-    rule_set, disabled = backup.settings.rule_set, []
+    rule_set = backup.settings.rule_set
+    disabled = []
     lifecycles = {bucket: [*rules] for bucket, rules in rule_set.lifecycles.items()}
     for bucket, rules in lifecycles.items():
         for place, rule in enumerate(rules):
@@ -230,9 +249,11 @@ def _missing(client: Client, tally: Tally) -> tuple[int, int]:
     """Return how many files and kept versions the cluster lacks. After a failover, its status may lag for a moment."""
     driver = client.session.driver
     deadline = driver.now() + _COUNT_SECONDS
-    while any(missing := tally.missing_in(status_of(client))) and driver.now() < deadline:
+    while True:
+        missing = tally.missing_in(status_of(client))
+        if not any(missing) or driver.now() >= deadline:
+            return missing
         run(driver.sleep(_POLL_SECONDS))
-    return missing
 
 
 def _with_jump(backup: Backup, resumed_at: int) -> ClusterSettings:

@@ -57,7 +57,8 @@ def save_to_stream(
     """Like `save`, but also return whether the backup is on a disk, because the stream leads to a file."""
     dump = save(client, stream, progress, query, is_stream=True)
     stream.flush()
-    if is_file := stat.S_ISREG(os.fstat(stream.fileno()).st_mode):
+    is_file = stat.S_ISREG(os.fstat(stream.fileno()).st_mode)
+    if is_file:
         os.fsync(stream.fileno())
     return dump, is_file
 
@@ -112,7 +113,8 @@ def _write(dump: DumpedFiles, output: BinaryIO, progress: Progress) -> None:
     pages = dump.checked_pages()
     first = [*islice(pages, 1)]
     has_details = any(file.modified_us for page in first for _, file in page.files)
-    has_rules, has_origins = bool(ClusterSettings.parse(dump.head.settings).rule_set), dump.head.has_origins
+    has_rules = bool(ClusterSettings.parse(dump.head.settings).rule_set)
+    has_origins = dump.head.has_origins
     archive = ArchiveWriter(output, has_details=has_details, has_rules=has_rules, has_origins=has_origins)
     write = archive.write
     for piece in encode_dump_head(dump.head):

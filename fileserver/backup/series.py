@@ -78,7 +78,8 @@ class _Member(NamedTuple):
 
     def may_have_last_copy(self, others: Iterable[_Member]) -> bool:
         """Return whether all newer backups are empty, or lack lost files although this one is whole."""
-        files, lost = self.summary.files, self.summary.lost
+        files = self.summary.files
+        lost = self.summary.lost
         return files > 0 and not any(it.files and (lost or not it.lost) for it in self.newer_among(others))
 
 
@@ -121,7 +122,8 @@ class Series:
         """Remove each backup that has ``keep`` provably newer ones, unless it may have the last copy of files."""
         if saved.dump.refusal:  # The new backup can't be restored, so it replaces no earlier one.
             return
-        backups, failure = self._members(), None
+        backups = self._members()
+        failure = None
         unreadable = {*self._paths()}.difference(it.path for it in backups)
         for old in reversed(backups):
             is_spared = old.path == saved.path or old.summary.version > saved.dump.head.version
@@ -131,7 +133,7 @@ class Series:
                 self._warn(f"{old.path} is kept, because the newer backups are empty or lack lost files")
                 continue
             try:
-                DirectorySource(old.path).close()  # A rotten digit in the manifest may have made it look old.
+                DirectorySource(old.path).close()  # A corrupt digit in the manifest may have made it look old.
                 _remove(old.path)
             except BadBackup:
                 unreadable.add(old.path)
@@ -156,11 +158,16 @@ class Series:
     def _members(self) -> list[_Member]:
         """Return the backups that have a summary, from the highest number down."""
         now = time.strftime(_TIME, time.gmtime())
-        names = {path: path.name if path.name[: len(now)] <= now else "" for path in self._paths()}
-        return sorted((_Member(it, names[path], path) for path in names if (it := summary_of(path))), reverse=True)
+        members = []
+        for path in self._paths():
+            if summary := summary_of(path):
+                is_in_future = path.name[: len(now)] > now
+                members.append(_Member(summary, "" if is_in_future else path.name, path))
+        return sorted(members, reverse=True)
 
     def _attempt(self, client: Client, progress: Progress, query: queries.Dump) -> Saved:
-        backups, incomplete = self._members(), _hidden_in(self._directory)
+        backups = self._members()
+        incomplete = _hidden_in(self._directory)
         number = backups[0].summary.number + 1 if backups else 1
         newest = next((it.path for it in backups if not any(it.newer_among(backups))), None)
         with ExitStack() as stack:
@@ -189,7 +196,8 @@ class Series:
     def _keep_owner(self, descriptor: int, previous: Path) -> None:
         """Give a backup that root has made to the owner of the series, whose job has to read and remove it."""
         owner = previous.lstat()
-        if os.geteuid() == os.fstat(descriptor).st_uid == 0 and owner.st_uid == self._directory.stat().st_uid != 0:
+        is_made_by_root = os.geteuid() == 0 and os.fstat(descriptor).st_uid == 0
+        if is_made_by_root and owner.st_uid != 0 and owner.st_uid == self._directory.stat().st_uid:
             try:
                 hand_tree_to(owner.st_uid, owner.st_gid, ".", descriptor)
                 self._warn(f"the new backup belongs to the user {owner.st_uid}, like the previous one")
@@ -210,7 +218,8 @@ class Series:
 
     def _point_to(self, path: Path) -> None:
         """Move ``latest`` if possible. File systems refuse symbolic links with many different errors."""
-        link, latest = _hidden_in(self._directory), self._directory / LATEST
+        link = _hidden_in(self._directory)
+        latest = self._directory / LATEST
         if os.path.exists(latest) and not latest.is_symlink():
             self._warn(f"{latest} isn't a symbolic link, so it doesn't lead to the new backup: move it away")
             return
@@ -263,7 +272,8 @@ def _await_files(backup: Path) -> None:
 
 def _remove(path: Path) -> None:
     """Rename a directory and remove it. So a job on another machine, which the lock may miss, can't publish half."""
-    _rename(path, hidden := _hidden_in(path.parent))
+    hidden = _hidden_in(path.parent)
+    _rename(path, hidden)
     if hidden.is_symlink():
         hidden.unlink()
     else:

@@ -10,7 +10,7 @@ import tempfile
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
 from itertools import chain, islice
 from pathlib import Path
@@ -107,32 +107,46 @@ class _FileSource(OpenBackup):
         return DumpedFiles(chain(islice(self._read(), self._intact_items), [End()]), self.damaged)
 
     def verify(self) -> str:
-        with suppress(BadBackup) if self._intact_items else nullcontext():
-            deque(self._pieces, 0)
+        try:
+            deque(self._pieces, maxlen=0)
+        except BadBackup:
+            if not self._intact_items:  # After a salvage, damage is expected.
+                raise
         return self._archive.checksum.hex()
 
     def salvage(self) -> None:
         """Keep what precedes the damage, and read on only for names. A kept version may need the list at the end."""
-        items, left_bytes, why = self._read(passes_damage=True), 0, ""
-        names: dict[bool, list[Name]] = {False: [], True: []}  # By whether they are kept versions.
+        items = self._read(passes_damage=True)
+        left_bytes = 0
+        why = ""
+        unverified_files: list[Name] = []
+        kept_versions: list[Name] = []
         try:
             for count, each in enumerate(items, 1):
-                item, left_bytes = (each.item, each.size_bytes) if isinstance(each, Streamed) else (each, left_bytes)
-                left_bytes -= len(item) if isinstance(item, bytes) else 0
-                for name, _ in item.files if isinstance(item, FilePage) else ():
-                    names[SEPARATOR in name].append(name)
+                item = each.item if isinstance(each, Streamed) else each
+                if isinstance(each, Streamed):
+                    left_bytes = each.size_bytes
+                elif isinstance(each, bytes):
+                    left_bytes -= len(each)
+                if isinstance(item, FilePage):
+                    unverified_files += [name for name, _ in item.files if SEPARATOR not in name]
+                    kept_versions += [name for name, _ in item.files if SEPARATOR in name]
                 if not (left_bytes or self._archive.damage):
-                    self._intact_items, names[False] = count, []
+                    self._intact_items = count
+                    unverified_files = []
                 if isinstance(item, End):
                     break
         except (BadBackup, ProtocolError) as error:
             why = str(error)
-            names[False].append(UNNAMED)
-        if why := self._archive.damage or why:
+            unverified_files.append(UNNAMED)
+        why = self._archive.damage or why
+        if why:
             if not self._intact_items:
                 raise BadBackup(f"{why}, and nothing in a backup file can be verified from there on")
             self.is_cut = True
-            self.damaged = dict.fromkeys(names[False] + names[True], f"a part of the backup can't be verified: {why}")
+            self.damaged = dict.fromkeys(
+                unverified_files + kept_versions, f"a part of the backup can't be verified: {why}"
+            )
 
 
 class DirectorySource(OpenBackup):
@@ -164,18 +178,23 @@ class DirectorySource(OpenBackup):
 
     def verify(self) -> str:
         """Read all content, unless `salvage` has done so."""
-        if not self._is_salvaged and (problems := [why for _, why in self._problems()]):
-            raise DamagedContent(*problems)
+        if not self._is_salvaged:
+            problems = [why for _, why in self._problems()]
+            if problems:
+                raise DamagedContent(*problems)
         return self.manifest.checksum
 
     def salvage(self) -> None:
         """Find the damaged files."""
-        self.damaged, self._is_salvaged = dict(self._problems()), True
+        self.damaged = dict(self._problems())
+        self._is_salvaged = True
 
     def _problems(self) -> Iterator[tuple[Name, str]]:
         """Go on after the first damage, so that the next backup replaces every damaged file."""
         for page in self.outline().pages():
-            for name, file in (each for each in page.files if each[1].size):
+            for name, file in page.files:
+                if not file.size:
+                    continue
                 try:
                     self.verify_file(Record.parse(bytes_of(file.content)))
                 except DamagedContent as error:
@@ -194,10 +213,12 @@ class DirectorySource(OpenBackup):
         """Yield a file's content. Raises DamagedContent before the last piece, so that its upload can't complete."""
         try:
             with self._open(record.path) as file:
-                digest = sha256(piece := file.read(PIECE_BYTES))
+                piece = file.read(PIECE_BYTES)
+                digest = sha256(piece)
                 while file.tell() < record.size and (following := file.read(PIECE_BYTES)):
                     yield piece
-                    digest.update(piece := following)
+                    piece = following
+                    digest.update(piece)
                 has_size = file.tell() == record.size and not file.read(1)
         except OSError as error:
             raise self._damaged(record, f"can't be read ({error.strerror})") from error
@@ -210,7 +231,8 @@ class DirectorySource(OpenBackup):
         try:
             with suppress(FileNotFoundError, NotADirectoryError), ExitStack() as stack:
                 # Root may check a backup of another user, whose symbolic links must not lead to root's files.
-                folder, (*parents, name) = self.descriptor, record.path.split(b"/")
+                folder = self.descriptor
+                *parents, name = record.path.split(b"/")
                 for each in parents:
                     folder = os.open(each, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder)
                     stack.callback(os.close, folder)
@@ -231,10 +253,14 @@ class DirectorySource(OpenBackup):
             if not isinstance(item, FilePage):
                 yield item
                 continue
-            for name, file in (each for each in item.files if each[0] not in self.damaged):
+            for name, file in item.files:
+                if name in self.damaged:
+                    continue
                 if not file.size:
                     yield FilePage([(name, file)], 0)
-                elif (record := Record.parse(bytes_of(file.content))).size > PIECE_BYTES:
+                    continue
+                record = Record.parse(bytes_of(file.content))
+                if record.size > PIECE_BYTES:
                     yield Streamed(FilePage([(name, file._replace(size=record.size, content=b""))], 0), record.size)
                     yield from self.pieces(record)
                 else:

@@ -104,7 +104,8 @@ class TreeWriter:
         # A lock among the plain files would lose its expiry when somebody puts them into a cluster.
         if SEPARATOR not in name and not kind_of(name, file):
             try:
-                if is_plain(path := FILES + path_of(name)):
+                path = FILES + path_of(name)
+                if is_plain(path):
                     if not path.endswith(b"/"):
                         return self._save_at(path, file, fingerprint, old)
                     if is_empty:
@@ -147,7 +148,8 @@ class TreeWriter:
                 if found.st_size == record.size:
                     continue
                 # A link is short if its file has been cut since. Writing to it would change the previous backup.
-                if found.st_nlink > 1 or (old := previous.find(record.fingerprint)) is None:
+                old = previous.find(record.fingerprint)
+                if found.st_nlink > 1 or old is None:
                     raise Interrupted(_CHANGED)
                 try:
                     # Without a cache, rclone lets a program write to an existing file only after O_TRUNC.
@@ -162,14 +164,16 @@ class TreeWriter:
         self, descriptor: int, pieces: Iterable[bytes], mtime_ns: int, *, is_final: bool = True
     ) -> tuple[bytes, os.stat_result]:
         """Fill and close a file. Return its checksum and its status, since the file system may round the time."""
-        digest, unflushed_bytes = sha256(), 0
+        digest = sha256()
+        unflushed_bytes = 0
         try:
             for piece in pieces:
                 digest.update(piece)
                 written = 0
                 while written < len(piece):
                     written += os.write(descriptor, piece[written:])
-                if self._flushes_each and (unflushed_bytes := unflushed_bytes + written) >= UNFLUSHED_BYTES_MAX:
+                unflushed_bytes += written
+                if self._flushes_each and unflushed_bytes >= UNFLUSHED_BYTES_MAX:
                     os.fsync(descriptor)
                     unflushed_bytes = 0
             if mtime_ns:
@@ -177,7 +181,8 @@ class TreeWriter:
                     os.utime(descriptor, ns=(mtime_ns, mtime_ns))
             if self._flushes_each and is_final:
                 os.fsync(descriptor)
-            if not (found := os.fstat(descriptor)).st_size:
+            found = os.fstat(descriptor)
+            if not found.st_size:
                 os.close(os.dup(descriptor))  # Only a second close makes rclone upload an empty file before it returns.
             return digest.hexdigest().encode(), found
         finally:

@@ -1,7 +1,7 @@
 """Find the files with a prefix in a backup, and give them their names in the cluster.
 
 The backup is read twice. The first pass verifies a backup file, or the manifest of a directory, so that their damage
-changes nothing. A directory's content is verified while it is read, so one rotten file doesn't hold back the others.
+changes nothing. A directory's content is verified while it is read, so one corrupt file doesn't hold back the others.
 """
 
 from __future__ import annotations
@@ -75,20 +75,25 @@ class ChosenFiles:
             raise BadBackup("its files are malformed") from error
         if not isinstance(source, DirectorySource):
             source.verify()
-        self.lost: Final = {
-            target: why
-            for name, why in why_absent(dump.lost, source.damaged).items()
-            if SEPARATOR not in name and (target := name if name == UNNAMED else choice.target_of(name))
-        }
+        self.lost: Final[dict[Name, str]] = {}
         """The chosen files that can't be restored, with the reasons."""
+        for name, why in why_absent(dump.lost, source.damaged).items():
+            if SEPARATOR in name:
+                continue
+            target = name if name == UNNAMED else choice.target_of(name)
+            if target:
+                self.lost[target] = why
 
     def __iter__(self) -> Iterator[Entry]:
         """Make the second pass. It ends with the last chosen file."""
-        dump, left = self._source.outline(), self.files
+        dump = self._source.outline()
+        left = self.files
         for name, file in _files_in(dump):
             if not left:
                 return
-            if SEPARATOR not in name and not kind_of(name, file) and (target := self._choice.target_of(name)):
+            if SEPARATOR in name or kind_of(name, file):
+                continue
+            if target := self._choice.target_of(name):
                 left -= 1
                 yield self._entry(target, file, dump)
 

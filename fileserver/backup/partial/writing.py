@@ -73,13 +73,15 @@ class _Step(NamedTuple):
     @property
     def command(self) -> Cas:
         """The write, without its content if that is large."""
-        name, file = self.entry.name, self.entry.file
+        name = self.entry.name
+        file = self.entry.file
         return Cas(name, file.content, self.present.version if self.present else 0, file.exptime(0), self.attributes)
 
     @property
     def looks_done(self) -> bool:
         """Whether only the content could differ. The protocol doesn't show memcached's flags."""
-        present, saved = self.present, self.entry.file
+        present = self.present
+        saved = self.entry.file
         return (
             present is not None
             and (present.size, bool(present.deadline_us)) == (saved.size, bool(saved.deadline_us))
@@ -135,10 +137,12 @@ class Writer:
             if is_too_long(entry.name):
                 fail(entry.name, f"a path is limited to {PATH_BYTES_MAX:,} bytes: choose a shorter --into")
                 continue
-            size_bytes += (own_bytes := file.size + attributes_bytes(file.attributes))
+            own_bytes = file.size + attributes_bytes(file.attributes)
+            size_bytes += own_bytes
             if batch and (len(batch) == _BATCH_FILES or size_bytes > SMALL_BYTES):
                 yield batch
-                batch, size_bytes = [], own_bytes
+                batch = []
+                size_bytes = own_bytes
             if file.size > SMALL_BYTES:
                 yield [entry._replace(file=file._replace(content=b""))]
                 size_bytes = 0
@@ -152,14 +156,16 @@ class Writer:
 
     def _differing(self, batch: Sequence[Entry]) -> list[_Step]:
         """Look at the cluster's files, and return a step for each that is missing or different."""
-        found = [expect(Details, it).file if it else None for it in self._ask([Info(entry.name) for entry in batch])]
+        replies = self._ask([Info(entry.name) for entry in batch])
+        found = [expect(Details, reply).file if reply else None for reply in replies]
         steps = [*map(_Step, batch, found)]
         equal = self._equal([step for step in steps if step.looks_done])
         return [step for step in steps if step.entry.name not in equal]
 
     def _steps(self, batch: Sequence[Entry]) -> list[_Step]:
         """Return what has to be written, and report the other files."""
-        differing, needed = self._differing(batch), []
+        differing = self._differing(batch)
+        needed = []
         for _ in range(len(batch) - len(differing)):
             self._report.unchanged()
         for step in differing:
@@ -176,10 +182,11 @@ class Writer:
     def _equal(self, steps: Sequence[_Step]) -> set[Name]:
         """Return the files that have the backup's content. A stored checksum says only what was once written."""
         try:
-            if len(steps) == 1 and (entry := steps[0].entry).file.size > SMALL_BYTES and (file := steps[0].present):
-                with run(self._client.session.download(ReadRange(entry.name, 0, file.size, file.version))) as download:
-                    is_equal = checksum_of(iter(lambda: run(download.read()), b"")) == entry.checksum
-                return {entry.name} if is_equal else set()
+            if len(steps) == 1:
+                entry, present = steps[0]
+                if present and entry.file.size > SMALL_BYTES:
+                    is_equal = self._checksum_in_cluster(entry.name, present) == entry.checksum
+                    return {entry.name} if is_equal else set()
             read = self._ask([ReadRange(entry.name, 0, entry.file.size + 1) for entry, _ in steps])
         except (NoSuchFileError, GoneError):  # The large file has just been replaced.
             return set()
@@ -187,18 +194,26 @@ class Writer:
             # In the middle of large content, a server can only report damage by closing the connection.
             if error.reason is not Reason.CONTENT_DAMAGED and steps[0].entry.file.size <= SMALL_BYTES:
                 raise
-            return {name for step in steps for name in self._equal([step])} if steps[1:] else set()
+            if len(steps) == 1:
+                return set()
+            return {name for step in steps for name in self._equal([step])}  # Isolate the damaged file.
         return {
             entry.name
-            for (entry, _), it in zip(steps, read, strict=True)
-            if it and bytes_of(expect(Excerpt, it).content) == entry.file.content
+            for (entry, _), reply in zip(steps, read, strict=True)
+            if reply and bytes_of(expect(Excerpt, reply).content) == entry.file.content
         }
+
+    def _checksum_in_cluster(self, name: Name, file: File) -> bytes:
+        with run(self._client.session.download(ReadRange(name, 0, file.size, file.version))) as download:
+            return checksum_of(iter(lambda: run(download.read()), b""))
 
     def _without_clashes(self, steps: Sequence[_Step], namesakes: Collection[Name]) -> list[_Step]:
         """Refuse new files that would make one name both a file and a folder, unless it was both in the backup."""
         new = [step.entry.name for step in steps if not step.present]
         obstacles = {it for it in run(find_obstacles(self._client.session, new)) if it.rstrip(b"/") not in namesakes}
-        blocked = {name: obstacle for name in new if obstacles and (obstacle := obstacle_for(name, obstacles))}
+        if not obstacles:
+            return list(steps)
+        blocked = {name: obstacle for name in new if (obstacle := obstacle_for(name, obstacles))}
         for name, obstacle in blocked.items():
             why = explain_clash(path_of(obstacle), "it" if obstacle == name + b"/" else "")
             self._fail(name, f"{why}: move that away, or use --into")
@@ -235,8 +250,9 @@ class Writer:
     def _write(self, step: _Step) -> None:
         entry = step.entry
         if self._is_dry_run:
-            for _ in entry.pieces() if entry.file.size > SMALL_BYTES else ():  # This finds damage.
-                pass
+            if entry.file.size > SMALL_BYTES:
+                for _ in entry.pieces():  # Reading the content verifies it.
+                    pass
             return
         run(refuse_locked(self._client.session, [entry.name]))  # This waits for a lock whose program has just ended.
         if entry.file.size > SMALL_BYTES:
