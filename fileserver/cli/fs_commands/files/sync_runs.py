@@ -33,6 +33,8 @@ from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Rules, Transfer
 from fileserver.host.process.exit_status import Exit
 
+_STANDARD_ERROR: Final = 2
+
 
 @attrs.frozen(kw_only=True)
 class Options(Rules):
@@ -68,7 +70,8 @@ def put(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
 
 def _local_sources(arguments: Sequence[bytes], report: Report) -> dict[bytes, bytes]:
     """Return the real path for each argument of ``put`` that exists. End the program if none does."""
-    found, errors = {}, {}
+    found = {}
+    errors = {}
     for argument in arguments:
         try:
             found[argument] = os.path.realpath(argument, strict=True)
@@ -94,54 +97,79 @@ def get(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
     if target is not None:
         refuse_remote_target(target)
     run = _Run(options, is_put=False)
-    report, paths, local = run.report, [*map(os.fsencode, sources)], None if target is None else os.fsencode(target)
+    paths = [*map(os.fsencode, sources)]
+    local = None if target is None else os.fsencode(target)
 
-    async def download(transfer: Transfer) -> None:
-        runs = Get(transfer, follows=options.follows)
-        run.tidy = runs.target.tidy
-        is_held_back = False
+    async def plan(client: Remote) -> list[Transfer]:
+        return await transfers_to_get(
+            client, paths, local, run.report, run.options, follows=options.follows, at=options.at
+        )
 
-        async def run_command(is_complete: bool) -> None:
-            nonlocal is_held_back
-            if options.command is None or options.is_dry_run or not runs.has_changed:
-                return
-            if not is_complete and not is_held_back:
-                report.warn("--exec: the command is held back until a download has no failures")
-            if is_held_back := not is_complete:
-                return
-            runs.has_changed = False
-            # With --json, the command's output mustn't get between our lines.
-            output = 2 if options.as_json else None
-            if status := (await anyio.run_process(options.command, stdout=output, stderr=None, check=False)).returncode:
-                report.warn(
-                    f"--exec: the command ended with status {status}. The new files are in place, "
-                    "and the command won't run again until they change"
-                )
-                run.has_failed = True
+    run.start(cluster, plan, lambda transfer: _Download(run, transfer).run())
 
-        async def after_run(is_complete: bool) -> None:
-            report.hide_bar()
-            report.shows_bar = False
-            if report.counts["transferred"] or report.counts["deleted"]:
-                report.summarize(is_dry_run=False)
-            report.begin_run()
-            await run_command(is_complete)
 
-        if options.follows:
-            await follow(transfer, runs, after_run)
-        is_complete = await runs.run()
-        if transfer.client.shown_instant is not None:
-            announce(transfer.client.shown_instant)
-        run.summarize()
-        await run_command(is_complete)
+class _Download:
+    """One transfer of ``get``, with the summary and the ``--exec`` command that follow each pass."""
 
-    run.start(
-        cluster,
-        lambda client: transfers_to_get(
-            client, paths, local, report, run.options, follows=options.follows, at=options.at
-        ),
-        download,
-    )
+    def __init__(self, run: _Run, transfer: Transfer) -> None:
+        self._run: Final = run
+        self._transfer: Final = transfer
+        self._get: Final = Get(transfer, follows=run.options.follows)
+        self._is_command_held_back = False
+
+    async def run(self) -> None:
+        """Download once or, with ``--follow``, until the program is interrupted."""
+        self._run.tidy = self._get.target.tidy
+        if self._run.options.follows:
+            await follow(self._transfer, self._get, self._after_pass)
+        else:
+            await self._download_once()
+
+    async def _download_once(self) -> None:
+        is_complete = await self._get.run()
+        instant = self._transfer.client.shown_instant
+        if instant is not None:
+            announce(instant)
+        self._run.summarize()
+        await self._run_command_if_due(is_complete=is_complete)
+
+    async def _after_pass(self, is_complete: bool) -> None:
+        """Finish one pass of ``--follow``. Only the first pass shows a progress bar."""
+        report = self._run.report
+        report.hide_bar()
+        report.shows_bar = False
+        if report.counts["transferred"] or report.counts["deleted"]:
+            report.summarize(is_dry_run=False)
+        report.begin_run()
+        await self._run_command_if_due(is_complete=is_complete)
+
+    async def _run_command_if_due(self, *, is_complete: bool) -> None:
+        """Run the ``--exec`` command if files have changed since it last ran.
+
+        After a pass with failures, the command would see a mix of old and new files. So it is held back, and
+        ``has_changed`` stays set: the next complete pass runs the command even if that pass changes nothing.
+        """
+        options = self._run.options
+        if options.command is None or options.is_dry_run or not self._get.has_changed:
+            return
+        if is_complete:
+            self._is_command_held_back = False
+            self._get.has_changed = False
+            await self._run_command(options.command)
+        elif not self._is_command_held_back:
+            self._run.report.warn("--exec: the command is held back until a download has no failures")
+            self._is_command_held_back = True
+
+    async def _run_command(self, command: str) -> None:
+        # With --json, the command's output must not be mixed into ours.
+        output = _STANDARD_ERROR if self._run.options.as_json else None
+        process = await anyio.run_process(command, stdout=output, stderr=None, check=False)
+        if process.returncode:
+            self._run.report.warn(
+                f"--exec: the command ended with status {process.returncode}. The new files are in place, "
+                "and the command won't run again until they change"
+            )
+            self._run.has_failed = True
 
 
 def _check_not_empty(*local_paths: str | None) -> None:
@@ -187,7 +215,9 @@ class _Run:
             status, message = anyio.run(main)
         if message:
             fail(message, status)
-        sys.exit(status or (Exit.UNWRITABLE if self.report.has_lost_output else Exit.OK))
+        if status == Exit.OK and self.report.has_lost_output:
+            status = Exit.UNWRITABLE
+        sys.exit(status)
 
     async def _copy_all(
         self, transfers: list[Transfer], copy: Callable[[Transfer], Awaitable[None]]
@@ -211,7 +241,9 @@ class _Run:
         self.summarize()
         if counts["failed"] and not (counts["transferred"] or counts["unchanged"] or counts["deleted"]):
             return Exit.UNUSABLE, ""
-        return Exit.PARTLY_DONE if self.has_failed or counts["failed"] else Exit.OK, ""
+        if self.has_failed or counts["failed"]:
+            return Exit.PARTLY_DONE, ""
+        return Exit.OK, ""
 
     def _has_changed(self) -> bool:
         return not self.options.is_dry_run and bool(self.report.counts["transferred"] or self.report.counts["deleted"])
