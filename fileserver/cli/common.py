@@ -102,7 +102,8 @@ class ProgramGroup(Program, click.Group):
 
 def _name_programs(command: click.Command) -> None:
     """Rewrite the program names in the help of a command and its subcommands, as the user types them."""
-    command.help, command.epilog = as_typed(command.help or ""), as_typed(command.epilog or "")
+    command.help = as_typed(command.help or "")
+    command.epilog = as_typed(command.epilog or "")
     for option in command.params:
         if isinstance(option, click.Option):
             option.help = as_typed(option.help or "")

@@ -203,7 +203,8 @@ def prepared_server(directory: Path, *, wait: bool) -> tuple[Path, int]:
             fail(f"init or join hasn't finished preparing {directory}: run that command again")
         if not config_file.exists():
             fail(f"{directory} has no {CONFIG_NAME}: prepare it with init or join, or add --config and --id")
-        server = own_server(config := load_config(config_file))
+        config = load_config(config_file)
+        server = own_server(config)
     except ConfigError as error:
         fail(str(error))
     except OSError as error:
@@ -304,7 +305,9 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
         arguments: its arguments.
 
     """
-    end, why, status = "stopped", None, Exit.UNUSABLE
+    end = "stopped"
+    why = None
+    status = Exit.UNUSABLE
     os_error_status = Exit.UNUSABLE
     try:
         async with trio.open_nursery() as watching:
@@ -324,16 +327,20 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
     except* StorageError as group:
         error = _first(group)
         is_misused = isinstance(error, DirectoryInUse | WrongDirectory)
-        why, status = str(error), Exit.UNUSABLE if is_misused else Exit.FAILED
+        why = str(error)
+        status = Exit.UNUSABLE if is_misused else Exit.FAILED
     except* BadEntry as group:
         advice = f"if other servers run a later release than {__version__}, upgrade this one to that release"
-        why, status = f"stopped at an entry of the log, because {_first(group)}; {advice}", Exit.FAILED
+        why = f"stopped at an entry of the log, because {_first(group)}; {advice}"
+        status = Exit.FAILED
     except* (ConfigError, ReleaseTooOld) as group:
         why = str(_first(group))
     except* OSError as group:
         error = _first(group)
         where = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
-        why, status = f"{where}{getattr(error, 'strerror', None) or error}", status if why else os_error_status
+        if not why:  # Several handlers can run, and the status of an earlier one takes precedence.
+            status = os_error_status
+        why = f"{where}{getattr(error, 'strerror', None) or error}"
     if why is not None:
         _refuse(why, status)
     log.info(end)

@@ -64,8 +64,13 @@ def check(argument: Path | None, option: Path | None) -> None:
 
 def _describe(directory: Path, contents: DirectoryContents) -> None:
     """Print what a server can start from."""
-    state = "one snapshot is DAMAGED" if contents.damaged_snapshots else "intact"
-    print(f"{directory}: {'content is DAMAGED' if contents.damaged_content else state}; {contents}")
+    if contents.damaged_content:
+        state = "content is DAMAGED"
+    elif contents.damaged_snapshots:
+        state = "one snapshot is DAMAGED"
+    else:
+        state = "intact"
+    print(f"{directory}: {state}; {contents}")
     for damage in contents.damaged_content:
         print(f"  {damage.file}: {damage.why}")
         for path in damage.paths:

@@ -65,7 +65,8 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
             fail(f"{directory} has no files of a server")
         if contents.server_id not in members.servers and contents.members is not None:
             members = Members(contents.members, contents.index)  # The file is written later than the log.
-        members = members if config is None else first_members(members, config)
+        if config is not None:
+            members = first_members(members, config)
         if contents.server_id not in members.servers:
             fail(
                 f"server {contents.server_id} isn't a member of its cluster, which has {named(members.servers)}: "
@@ -91,12 +92,17 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
         fail(explain(error), Exit.FAILED)
     server = contents.server_id
     print(f"server {server} is a cluster of its own now; files: {new.files}, next version {new.version + 1}")
-    if lost := {path for damage in contents.damaged_content if not damage.is_in_log for path in damage.paths}:
+    _say_what_is_missing(directory, contents)
+    _say_what_follows(directory, server)
+
+
+def _say_what_is_missing(directory: Path, contents: DirectoryContents) -> None:
+    lost = {path for damage in contents.damaged_content if not damage.is_in_log for path in damage.paths}
+    if lost:
         print(
             f"content is missing for {len(lost)} path{'s' if len(lost) > 1 else ''}: copy the files that "
             f"{as_typed(f'bin/fileserver check {directory}')} names from another server's content/ before you erase it"
         )
-    _say_what_follows(directory, server)
 
 
 def _say_what_follows(directory: Path, server: int) -> None:
@@ -109,7 +115,8 @@ def _say_what_follows(directory: Path, server: int) -> None:
     print(f"start it with {start}\nand add others with {as_typed('bin/fs members add')}")
     print("these have to start with empty directories")
     print('set "new_cluster": false in every cluster.json, so that no empty server starts another cluster')
-    if old := [str(path) for path in servers_in(parent) if path != directory.absolute()]:
+    old = [str(path) for path in servers_in(parent) if path != directory.absolute()]
+    if old:
         print(f"first move these away, which belong to the old cluster: {', '.join(old)}")
 
 

@@ -201,7 +201,9 @@ def _starter(directory: Path, listen: str | None, *, as_service: bool) -> Callab
     with suppress(OSError):  # In a container, the first process is the server.
         if {b"--wait", bytes(directory.absolute())} <= {*Path("/proc/1/cmdline").read_bytes().split(b"\0")}:
             return partial(print, "the server of this container starts by itself")
-    options = ["--dir", str(directory), *(("--listen", listen) if listen else ())]
+    options = ["--dir", str(directory)]
+    if listen:
+        options += ["--listen", listen]
     return partial(print, f"start the server with: {as_typed('bin/fileserver')} {shlex.join(options)}")
 
 
@@ -245,9 +247,12 @@ def _admin_token(file: str | None) -> str:
     from fileserver.client.access.users import random_token  # noqa: PLC0415
 
     try:
-        if not (token := random_token() if file is None else read_secret(file)):
+        if file is None:
+            return random_token()
+        token = read_secret(file)
+        if not token:
             raise SetupError(f"--admin-token-file: {file} is empty")
-        return token if file is None else check_secret(token, is_key=False)
+        return check_secret(token, is_key=False)
     except (ValueError, BadRequestError) as error:
         raise SetupError(f"--admin-token-file: {error}") from error
 

@@ -36,7 +36,8 @@ def load_with_server(config_file: Path, server_id: int, directory: Path) -> Clus
             members = _ask(config, server_id)
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             members_file.write(directory, members)
-        servers = sorted([*config.servers, config.completed(members.servers[server_id])], key=lambda it: it.server_id)
+        own = config.completed(members.servers[server_id])
+        servers = sorted([*config.servers, own], key=lambda server: server.server_id)
         return attrs.evolve(config, servers=tuple(servers), new_cluster=False)
     except ConfigError as error:
         raise ConfigError(error.key, error.why, source=str(config_file)) from error

@@ -70,7 +70,9 @@ def obstacle_in(status: ServerStatus) -> Obstacle | None:
 
 
 def _wait_until_healthy(directory: Path) -> None:
-    last, reported, invocation = None, None, ""
+    last = None
+    reported = None
+    invocation = ""
     advanced_at = reported_at = time.monotonic()
     while True:
         state = service.state()
@@ -83,13 +85,15 @@ def _wait_until_healthy(directory: Path) -> None:
             return
         now = time.monotonic()
         if obstacle != last:
-            last, advanced_at = obstacle, now
+            last = obstacle
+            advanced_at = now
         if now - advanced_at > PATIENCE_SECONDS:
             advice = "it keeps trying; see `journalctl -u quintet`, and check that the servers can reach each other"
             fail(f"{NAME} runs, but {obstacle.text}; {advice}", Exit.FAILED)
         if obstacle.text != reported and now - reported_at > _REPORT_SECONDS:
             warn(f"{NAME}: {obstacle.text} ...")
-            reported, reported_at = obstacle.text, now
+            reported = obstacle.text
+            reported_at = now
         time.sleep(_POLL_SECONDS)
 
 
@@ -103,7 +107,9 @@ def _ask(directory: Path) -> Obstacle | None:
             obstacle = obstacle_in(ServerStatus.parse(client.status()))
     except (ClientError, CertificateError) as error:
         obstacle = Obstacle(f"its server doesn't answer: {error}")
-    return obstacle and attrs.evolve(obstacle, progress=(obstacle.progress, _received_bytes(server.directory)))
+    if obstacle is None:
+        return None
+    return attrs.evolve(obstacle, progress=(obstacle.progress, _received_bytes(server.directory)))
 
 
 def _received_bytes(directory: Path) -> int:

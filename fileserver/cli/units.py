@@ -58,7 +58,8 @@ class Days(click.ParamType[float]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the days; see click."""
-        if re.fullmatch(f"{_NUMBER} ?m ?", text := str(value)):
+        text = str(value)
+        if re.fullmatch(f"{_NUMBER} ?m ?", text):
             self.fail(f"{text!r} could be months or minutes: write days, or min for minutes.", param, ctx)
         if (seconds := seconds_in(text)) is not None:
             return float(seconds / 86_400)

@@ -140,7 +140,9 @@ def _within_quotes(text: str, quote: str) -> str:
         # In double quotes, a backslash keeps ! from expanding the history, but stays in the word. So leave the quotes.
         text = re.sub("!(?=.)", r'"\\!"', re.sub(r'[\\"$`]', r"\\\g<0>", text))
     # Readline takes a quote at either end of the text for the opening or the closing one.
-    return quote * text.startswith(quote) + text + quote * text.endswith(quote)
+    opening = quote if text.startswith(quote) else ""
+    closing = quote if text.endswith(quote) else ""
+    return opening + text + closing
 
 
 def complete_name(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -73,8 +73,10 @@ class ClusterAccess:
             return
         if login is None:
             return
-        if has_chosen := self.is_guess and not is_directory_named():
-            self.servers, self.is_guess = login.servers, False
+        has_chosen = self.is_guess and not is_directory_named()
+        if has_chosen:
+            self.servers = login.servers
+            self.is_guess = False
         elif not {*self.servers} <= {*login.servers}:
             return
         self.login = login
@@ -86,13 +88,16 @@ class ClusterAccess:
         if login.token and self.user == login.user and not (self.token_file or setting("token")):
             self._token = login.token
         if has_chosen or self._token or {*self.servers} <= {*login.named}:
-            given = login.named or (() if login.cluster_id else login.members)
+            given = login.named
+            if not given and not login.cluster_id:
+                given = login.members
             is_direct = not {*login.named}.isdisjoint(login.members)  # Behind a tunnel, addresses prove nothing.
             self._stored = KnownServers((), given, login.cluster_id, login.members if is_direct else ())
 
     def apply_login_before_sudo(self) -> None:
         """Under ``sudo``, apply the invoking user's login, unless root has a login."""
-        if (user := os.environ.get("SUDO_USER")) and os.geteuid() == 0 and not os.path.exists(login_path()):
+        user = os.environ.get("SUDO_USER")
+        if user and os.geteuid() == 0 and not os.path.exists(login_path()):
             self.apply_login(login_path(os.path.expanduser(f"~{user}/.config")))
 
     def known(self, addresses: Iterable[Address]) -> KnownServers:
@@ -171,7 +176,8 @@ class ClusterAccess:
 
         given: Sequence[Address] = self.servers
         if self.login is not None and given == self.login.servers:
-            given, cluster_id = self.known(()).given, cluster_id or self.login.cluster_id
+            given = self.known(()).given
+            cluster_id = cluster_id or self.login.cluster_id
         tls = self.tls_for(self.servers)
         return find_members(servers, given, cluster_id, is_guess=self.is_guess, tls=tls, seconds=seconds)
 
@@ -203,12 +209,16 @@ class ClusterAccess:
     def act_as_admin(self) -> Auth | None:
         """Prepare for requests that need an admin: without a user, sign in as the operator of a local server."""
         if self.user is None and (local := self._local_servers()):
-            if local == self.servers or ((status := self.status_of(self.known(local))) and status.users):
+            if local == self.servers or self._has_users(local):
                 self.servers = local
             else:  # Without users any server will do, so the command can still fail over.
                 self.servers = (*local, *(each for each in self.servers if each not in local))
             self._may_be_operator = True
         return self.auth()
+
+    def _has_users(self, servers: Sequence[Address]) -> bool:
+        status = self.status_of(self.known(servers))
+        return status is not None and bool(status.users)
 
     def _local_servers(self) -> tuple[Address, ...]:
         """Return the servers whose operator's token can be read."""

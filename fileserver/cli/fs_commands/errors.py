@@ -65,7 +65,8 @@ def explained_errors() -> Iterator[None]:
     except library.ClientError as error:
         if isinstance(error, library.UnknownPastError) and error.known_since:
             texts = unknown_texts(error.unknown)
-            for text in texts if len(texts) > NAMED_MAX else ():
-                warn(shown(f"not known at that instant: {text}", sys.stderr))
+            if len(texts) > NAMED_MAX:
+                for text in texts:
+                    warn(shown(f"not known at that instant: {text}", sys.stderr))
         status = next(_EXITS[kind] for kind in type(error).__mro__ if kind in _EXITS)
         fail(shown(str(error), sys.stderr), status)

@@ -32,7 +32,9 @@ def parse_when(text: str) -> int | datetime:
 
     if re.fullmatch("0|[1-9][0-9]{0,18}", text):  # No version is printed as 0900.
         return int(text)
-    if (seconds := seconds_in(_AGES.get(text.lower(), text.removesuffix(" ago")))) is not None:
+    age = _AGES.get(text.lower(), text.removesuffix(" ago"))
+    seconds = seconds_in(age)
+    if seconds is not None:
         return check_when(timedelta(seconds=min(float(seconds), MAX_EXPTIME_SECONDS)))
     if text.isdigit() or (date := parse_date(text)) is None:
         raise ValueError(f"{text!r} is not {_FORMS}")

@@ -48,18 +48,30 @@ def _arguments(cluster: ClusterAccess) -> Iterator[str]:
     context = click.get_current_context()
     yield from (f"--timeout={cluster.timeout_seconds:.1f}", str(context.command.name))
     for option in context.command.params:
-        name, value = option.opts[0], context.params[str(option.name)]
-        if name.startswith("--") and name != "--service" and value is not None and value is not False:
-            yield name if value is True else f"{name}={value.resolve() if isinstance(value, Path) else value}"
+        name = option.opts[0]
+        value = context.params[str(option.name)]
+        is_given = value is not None and value is not False
+        if not is_given or not name.startswith("--") or name == "--service":
+            continue
+        if value is True:
+            yield name
+        elif isinstance(value, Path):
+            yield f"{name}={value.resolve()}"
+        else:
+            yield f"{name}={value}"
 
 
 def _log_in(cluster: ClusterAccess, job: jobs.Job, level: str, prefix: bytes | None) -> None:
     """Stop a job, and store its login: the caller's, or for an admin that of a user with only this permission."""
     cluster.apply_login_before_sudo()
-    named, auth = tuple(cluster.known(()).given), cluster.act_as_admin()
-    permission = f"--{level.replace('_', '-')}{'' if prefix is None else f' {shown_prefix(prefix)}'}"
+    named = tuple(cluster.known(()).given)
+    auth = cluster.act_as_admin()
+    permission = f"--{level.replace('_', '-')}"
+    if prefix is not None:
+        permission += f" {shown_prefix(prefix)}"
     with cluster.connected() as client:
-        status, users = ServerStatus.parse(client.status()), client.users.list()
+        status = ServerStatus.parse(client.status())
+        users = client.users.list()
         user, token = auth if isinstance(auth, tuple) and users else (None, None)
         is_admin = any(each.admin for each in users)  # Only admins can list an admin, and there always is one.
         # Do all that may fail before a job that works is stopped, or loses its token.
@@ -70,7 +82,8 @@ def _log_in(cluster: ClusterAccess, job: jobs.Job, level: str, prefix: bytes | N
         files = _tls_for_job(cluster)
         job.prepare()
         if is_admin:
-            user, rights = _user_for(job), dict[str, Any]({level: True if prefix is None else [prefix]})
+            user = _user_for(job)
+            rights = dict[str, Any]({level: True if prefix is None else [prefix]})
             if user in (each.name for each in users):
                 service.stop(*job.units)  # A mount has to save its files before it loses its token.
                 client.users.change(user, **rights)
@@ -79,11 +92,17 @@ def _log_in(cluster: ClusterAccess, job: jobs.Job, level: str, prefix: bytes | N
                 token = client.users.add(user, **rights)
             print(f"your token isn't stored: the job has the user {user}, with only {permission}", flush=True)
     service.stop(*job.units)
-    (copy := job.login_path.with_name("client.pem")).unlink(missing_ok=True)
+    copy = job.login_path.with_name("client.pem")
+    copy.unlink(missing_ok=True)
     if files and files.cert:  # The job can't read the caller's files.
         write_durably(copy, files.cert + files.key, 0o600, is_personal=True)
-    login = Login(named, (), TlsFiles(copy if files.cert else None) if files else None, user, token, status.cluster_id)
-    login_file.save(login.with_members(status.addresses.values()), (files and files.ca) or None, job.login_path)
+    tls = None
+    authority = None
+    if files:
+        tls = TlsFiles(copy if files.cert else None)
+        authority = files.ca or None
+    login = Login(named, tls=tls, user=user, token=token, cluster_id=status.cluster_id)
+    login_file.save(login.with_members(status.addresses.values()), authority, job.login_path)
 
 
 def _tls_for_job(cluster: ClusterAccess) -> TlsContents | None:

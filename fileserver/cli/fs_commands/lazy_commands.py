@@ -19,7 +19,8 @@ class LazyCommands(UserDict[str, Any]):
 
     def __getitem__(self, name: str) -> click.Command:
         """Return a command. Raises KeyError."""
-        if isinstance(entry := self.data[name], str):
+        entry = self.data[name]
+        if isinstance(entry, str):
             members = vars(import_module(f".{entry}", __package__)).values()
             self.data[name] = next(each for each in members if isinstance(each, click.Command) and each.name == name)
         command: click.Command = self.data[name]

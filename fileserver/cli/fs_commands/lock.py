@@ -102,7 +102,8 @@ def _supervise(
     """Tell the guard of renewals and signals. Return its message, or None if that hasn't come when the lease ends."""
     is_lost = False
     while not connection.poll(guard.POLL_SECONDS):
-        now, seconds_left = guard.now(), held.seconds_left
+        now = guard.now()
+        seconds_left = held.seconds_left
         with suppress(ConnectionError):  # The guard has just exited, and its message can still be read.
             if now + seconds_left > ends_at + guard.POLL_SECONDS and seconds_left:
                 ends_at = now + seconds_left

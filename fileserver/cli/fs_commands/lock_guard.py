@@ -131,9 +131,11 @@ class _Guard:
 
     def _wait_for(self, command_id: int) -> tuple[str, int]:
         while True:
-            while (child := os.waitpid(-1, os.WNOHANG))[0]:
-                if child[0] == command_id:
-                    return EXITED, os.waitstatus_to_exitcode(child[1])
+            child_id, status = os.waitpid(-1, os.WNOHANG)
+            if child_id == command_id:
+                return EXITED, os.waitstatus_to_exitcode(status)
+            if child_id:  # An adopted orphan has exited, and there may be more to reap.
+                continue
             if not self._holder.poll(POLL_SECONDS):
                 if not self._has_time():
                     return LOST, 0
@@ -153,7 +155,8 @@ def _main() -> None:
     for number in FORWARDED:
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, lambda _number, _frame: None)
-    os.set_inheritable(descriptor := int(sys.argv[1]), False)
+    descriptor = int(sys.argv[1])
+    os.set_inheritable(descriptor, False)
     with Connection(descriptor) as holder, suppress(EOFError, ConnectionError):  # bin/fs lock was killed.
         holder.send(_Guard(holder).run())
 

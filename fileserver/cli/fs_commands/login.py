@@ -75,7 +75,8 @@ def login(context: click.Context, /, addresses: Sequence[Sequence[Address]], exp
     named = tuple(dict.fromkeys(each for group in addresses for each in group)) or options["servers"]
     if not (addresses or own["servers"]) and program.get_parameter_source("servers") is ParameterSource.DEFAULT:
         raise click.UsageError("name a server of the cluster, such as 10.0.0.1:8080")
-    user, timeout = options["user"] or None, options["timeout"]
+    user = options["user"] or None
+    timeout = options["timeout"]
     if user == OPERATOR_NAME:
         fail("the operator's token changes with each start of its server: log in as a user")
     if options["key"] and not options["cert"]:
@@ -110,7 +111,8 @@ def _confirmed_authority(servers: Sequence[Address], expected: str | None, secon
         return None
     if len(chain) == 1:
         fail(f"{server} doesn't send the certificate of its authority: name that file with --ca")
-    found, text = fingerprint(chain[-1]), ssl.DER_cert_to_PEM_cert(chain[-1])
+    found = fingerprint(chain[-1])
+    text = ssl.DER_cert_to_PEM_cert(chain[-1])
     if expected and found != expected:
         fail(f"the authority of {server} has the fingerprint {found}, not {expected}: this is another cluster")
     if not expected and text not in _stored_authorities(server):

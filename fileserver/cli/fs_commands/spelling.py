@@ -48,7 +48,8 @@ def find_name(client: Client, argument: str, *, destroys: bool = False) -> bytes
         names.append(encode_name(unescaped))
         if not destroys:
             names.append(encode_name(name_of(typed)))
-    if len(unique := dict.fromkeys(names)) == 1:
+    unique = dict.fromkeys(names)
+    if len(unique) == 1:
         return names[0]
     return next((name for name in unique if _exists(client, name)), names[0])
 

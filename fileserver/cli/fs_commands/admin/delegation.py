@@ -24,7 +24,8 @@ from fileserver.model.status import ServerStatus
 @contextmanager
 def valid_everywhere(cluster: ClusterAccess, client: Client) -> Iterator[Auth | None]:
     """Yield credentials that all servers accept. ``client`` is signed in as the command line says."""
-    auth, status = cluster.auth(), ServerStatus.parse(client.status())
+    auth = cluster.auth()
+    status = ServerStatus.parse(client.status())
     members = status.addresses.values()
     if not callable(auth) or not status.users or all(map(operator_token_of, members)):
         yield auth

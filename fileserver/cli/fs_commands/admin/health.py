@@ -82,7 +82,8 @@ def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[
                 verdict = Verdict([f"{UnreachableError(servers, str(rows[0].status))}: {how_to_reach(servers)}"])
             # A server that is starting on this machine may not have registered yet.
             servers = cluster.servers = tuple(dict.fromkeys((*default_servers(), *cluster.servers)))
-        if verdict.members and (unknown := set(without).difference(verdict.members)):
+        unknown = set(without).difference(verdict.members)
+        if verdict.members and unknown:
             fail(f"--without: the cluster has no {named(unknown)}, only {named(verdict.members)}")
         if not verdict.obstacles or time.monotonic() >= deadline:
             return verdict

@@ -121,17 +121,20 @@ def _is_tighter(new: SetRule, old: KeepRule) -> bool:
 def _list_rules(client: Client, as_json: bool) -> None:
     rule_set = rule_set_in(run(client.session.call(ListRules())))
     for rule in map(ruled, rule_set.rules):
-        prefix, cost = shown_prefix(rule.prefix), f"{_counted(rule.kept_versions, 'version')}, {rule.kept_bytes} bytes"
+        prefix = shown_prefix(rule.prefix)
+        cost = f"{_counted(rule.kept_versions, 'version')}, {rule.kept_bytes} bytes"
         if rule.state == "ended":
             if rule.kept_versions:
                 warn(f"the rule for {prefix} has ended, but still holds {cost} ({_limits(rule)}); purge removes them")
         elif as_json:
             print_json(**attrs.asdict(rule))
         else:
-            print_line(f"{prefix} {_limits(rule)}{', suspended' * (rule.state == 'suspended')}; holds {cost}")
+            suspended = ", suspended" if rule.state == "suspended" else ""
+            print_line(f"{prefix} {_limits(rule)}{suspended}; holds {cost}")
     for bucket, rules in rule_set.lifecycles.items():
         for each in (each for each in rules if each.is_enabled):
-            prefix_bytes, actions = bucket + each.prefix.encode(), [*_actions(each)]
+            prefix_bytes = bucket + each.prefix.encode()
+            actions = [*_actions(each)]
             if as_json:
                 print_json(prefix=prefix_bytes, lifecycle=each.id, removes=actions)
             else:
@@ -139,12 +142,15 @@ def _list_rules(client: Client, as_json: bool) -> None:
 
 
 def _counted(number: float, noun: str) -> str:
-    return f"{number:.10g} {noun}{'s' * (number != 1)}"
+    return f"{number:.10g} {noun}{'' if number == 1 else 's'}"
 
 
 def _limits(rule: Rule) -> str:
-    limits = [f"for {_counted(rule.days, 'day')}"] if rule.days else []
-    limits += [f"up to {_counted(rule.versions, 'version')} of each file"] if rule.versions else []
+    limits = []
+    if rule.days:
+        limits.append(f"for {_counted(rule.days, 'day')}")
+    if rule.versions:
+        limits.append(f"up to {_counted(rule.versions, 'version')} of each file")
     return ", ".join(limits) or "for ever"
 
 
@@ -184,7 +190,11 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     with cluster.connected() as client:
         encoded = find_name(client, name, destroys=True)
         # The purge removes the traces of a rename.
-        note = (recursive and _note_on_move(client, with_slash(encoded))) or _note_on_rename(client, encoded)
+        note = None
+        if recursive:
+            note = _note_on_move(client, with_slash(encoded))
+        if note is None:
+            note = _note_on_rename(client, encoded)
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
     if note:
@@ -198,7 +208,8 @@ def _note_on_rename(client: Client, name: bytes) -> str | None:
             if (former := former_name(client.session, renamed)) is None:
                 return "warning: the file was renamed, and versions under its old name stay until you purge that name"
             if earlier_versions(client.session, former):
-                command = command_line("purge", text := shown(former.decode(), sys.stderr))
+                text = shown(former.decode(), sys.stderr)
+                command = command_line("purge", text)
                 return f"warning: the file was renamed from {text}, whose versions stay; to remove them, run {command}"
     return None
 
@@ -220,14 +231,17 @@ def _purge_version(client: Client, name: bytes, version: int) -> int:
 
 def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     """Choose between a file and a folder of the same name as ``rm`` does, but count deleted files too."""
-    text, was_folder = name.decode("utf-8", "replace"), _was_folder(client, name)
+    text = name.decode("utf-8", "replace")
+    was_folder = _was_folder(client, name)
     if recursive and was_folder:
         return client.purge_all(with_slash(name)) or _ONLY_HISTORY
     if not name.endswith(b"/"):
         earlier = earlier_versions(client.session, name)
-        if (count := client.purge(name) or earlier) or client.exists(name):
+        count = client.purge(name) or earlier
+        if count or client.exists(name):
             return count
-    if recursive and not is_too_long(prefix := with_slash(name)):
+    prefix = with_slash(name)
+    if recursive and not is_too_long(prefix):
         client.purge_all(prefix)  # The servers' logs may have files that the history has forgotten.
     if was_folder:
         raise BadRequestError(f"{text} is a folder: add -r to include all its files")
@@ -236,7 +250,8 @@ def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
 
 def _was_folder(client: Client, name: bytes) -> bool:
     """Return whether a folder has files, kept versions or deletions, or versions in the history."""
-    if not is_too_long(prefix := with_slash(name)):
+    prefix = with_slash(name)
+    if not is_too_long(prefix):
         with suppress(DeniedError):
             query = ListAllVersions(1, prefix=prefix)
             if is_folder(client, name) or versions_in(run(client.session.call(query))):

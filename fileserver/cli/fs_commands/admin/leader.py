@@ -40,7 +40,8 @@ def leader(cluster: ClusterAccess, to: int | None, as_json: bool) -> None:
         if to is not None:
             with valid_everywhere(cluster, client) as auth, Members(cluster.client_with(auth), status) as members:
                 status = _move(members, to, cluster.timeout_seconds)
-        if (leading := servers_of(status).get(status.leader or 0)) is None:
+        leading = servers_of(status).get(status.leader or 0)
+        if leading is None:
             fail(NO_LEADER, Exit.NOT_APPLIED)
         if as_json:
             print_json(id=leading.id, client=leading.client)

@@ -56,7 +56,8 @@ def members(cluster: ClusterAccess, as_json: bool) -> None:
     if click.get_current_context().invoked_subcommand is not None:
         return
     with cluster.connected(signs_in=False) as client:
-        servers = servers_of(status := _leaders_status(cluster, client))
+        status = _leaders_status(cluster, client)
+        servers = servers_of(status)
         if as_json:
             for server in servers.values():
                 print_json(**server.json)
@@ -71,7 +72,10 @@ def tolerance_of(servers: Servers) -> str:
     """Say how many failures the cluster survives, and how many of them have happened."""
     voters = [server_id for server_id, server in servers.items() if server.wanted]
     down = [server_id for server_id in voters if servers[server_id].alive is False]
-    return _survives(voters) + (f", and {len(down)} {'is' if len(down) == 1 else 'are'} down already" if down else "")
+    if not down:
+        return _survives(voters)
+    verb = "is" if len(down) == 1 else "are"
+    return f"{_survives(voters)}, and {len(down)} {verb} down already"
 
 
 def _leaders_status(cluster: ClusterAccess, client: Client) -> ServerStatus:
@@ -91,8 +95,9 @@ def servers_of(status: ServerStatus) -> Servers:
 
 
 def _vote(server: MemberStatus) -> str:
-    words = {(True, True): "votes", (False, True): "joining", (True, False): "leaving", (False, False): "no vote"}
-    return words[server.voter, bool(server.wanted)]
+    if server.voter:
+        return "votes" if server.wanted else "leaving"
+    return "joining" if server.wanted else "no vote"
 
 
 def _survives(voters: Sequence[int]) -> str:
@@ -222,10 +227,13 @@ def _changing(cluster: ClusterAccess) -> Iterator[MemberChange]:
 
 def _wait(cluster: ClusterAccess, client: Client, members_wanted: set[int]) -> None:
     """Wait until the change is complete or makes no progress. New servers that don't run are left to the user."""
-    timeout_seconds, missing_bytes = cluster.timeout_seconds, 0
-    deadline, linked_at = time.monotonic() + timeout_seconds, time.monotonic() + _LINK_SECONDS
+    timeout_seconds = cluster.timeout_seconds
+    missing_bytes = 0
+    deadline = time.monotonic() + timeout_seconds
+    linked_at = time.monotonic() + _LINK_SECONDS
     while True:
-        servers = servers_of(status := ServerStatus.parse(client.status()))
+        status = ServerStatus.parse(client.status())
+        servers = servers_of(status)
         joining = [server_id for server_id, server in servers.items() if server.wanted and not server.voter]
         if servers.keys() == members_wanted and all(server.wanted == server.voter for server in servers.values()):
             return
@@ -251,5 +259,6 @@ def _wait(cluster: ClusterAccess, client: Client, members_wanted: set[int]) -> N
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id].client}: {command}", err=True)
     click.echo('set "new_cluster": false in every cluster.json', err=True)
-    join, invitation = as_typed("bin/fileserver join TOKEN"), as_typed("bin/fs members invite")
+    join = as_typed("bin/fileserver join TOKEN")
+    invitation = as_typed("bin/fs members invite")
     click.echo(f"if the cluster was made by init, run {join} there instead, with a token from {invitation}", err=True)

@@ -32,9 +32,9 @@ def status(cluster: ClusterAccess, as_json: bool, with_disk: bool) -> None:
     if as_json:
         with cluster.connected(signs_in=False) as client:
             found = ServerStatus.parse(client.status())
-            print(
-                json.dumps((disk_table.with_directory(client, found, timeout) if with_disk else found).json, indent=1)
-            )
+            if with_disk:
+                found = disk_table.with_directory(client, found, timeout)
+            print(json.dumps(found.json, indent=1))
         return
     from fileserver.cli.fs_commands.admin import status_table  # noqa: PLC0415 - rich takes time; --json doesn't need it
 

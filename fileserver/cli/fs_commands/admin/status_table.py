@@ -85,7 +85,9 @@ def _cells(row: Row) -> dict[str, str]:
     cells = {"server": str(row.address)}
     for title, field in COLUMNS.items():
         value = attrgetter(field)(row.status)
-        cells[title] = _shown(short_size(max(value, 0)) if value is not None and field.endswith("_bytes") else value)
+        if value is not None and field.endswith("_bytes"):
+            value = short_size(max(value, 0))
+        cells[title] = _shown(value)
     return cells
 
 

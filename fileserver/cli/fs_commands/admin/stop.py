@@ -41,7 +41,8 @@ def stop(cluster: ClusterAccess) -> None:
     if cluster.is_guess and not running_servers():  # Other people may have a cluster at the usual addresses.
         missing = "no cluster was started with bin/start_cluster here; name the servers to stop with --servers"
         fail(hidden_cluster() or as_typed(missing))
-    rows, auth = cluster.find_members(servers), cluster.act_as_admin()
+    rows = cluster.find_members(servers)
+    auth = cluster.act_as_admin()
     running = [row for row in rows if row.answers and (row.is_named or row.server_id)]
     with explained_errors():
         if not running:
@@ -51,7 +52,8 @@ def stop(cluster: ClusterAccess) -> None:
         forwarded = [row for row in running if row.via and all(row.server_id != it.server_id for it in direct)]
         hidden = [row for row in rows if str(row.status).startswith(OUT_OF_REACH)]
         outcomes: list[ClientError | None] = [NotAppliedError(f"{it.address} {it.status}") for it in hidden]
-        outcomes += _stop_forwarded(cluster, forwarded, auth) if forwarded else ()
+        if forwarded:
+            outcomes += _stop_forwarded(cluster, forwarded, auth)
         with ThreadPoolExecutor(len(running)) as threads:
             outcomes += threads.map(partial(_stop, cluster, auth=auth), direct)
         if failures := {str(each): each for each in outcomes if each is not None}:
@@ -84,7 +86,9 @@ def _stop_forwarded(cluster: ClusterAccess, rows: Sequence[Row], auth: Auth | No
     """Stop servers over one connection, since a load balancer may lead the next one elsewhere. Yield the failures."""
     client = _client(cluster, (row.via for row in rows if row.via), auth)
     with Members(client, ServerStatus.parse(client.status())) as members:
-        for server_id in sorted({row.server_id or 0 for row in rows}, key=lambda it: it == members.status.id):
+        server_ids = {row.server_id or 0 for row in rows}
+        # The server that relays the requests stops last.
+        for server_id in sorted(server_ids, key=lambda each: each == members.status.id):
             try:
                 members.call(server_id, Stop())
             except ClientError as error:
@@ -108,9 +112,11 @@ def _stop(cluster: ClusterAccess, row: Row, auth: Auth | None) -> ClientError | 
 def _lasts(is_running: Callable[[], bool]) -> bool:
     """Wait while something runs; return whether it still does after the time for stopping."""
     deadline = time.monotonic() + _STOP_SECONDS
-    while (runs := is_running()) and time.monotonic() < deadline:
+    while is_running():
+        if time.monotonic() >= deadline:
+            return True
         time.sleep(_POLL_SECONDS)
-    return runs
+    return False
 
 
 def _ports(row: Row) -> list[Address]:

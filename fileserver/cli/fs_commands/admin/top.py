@@ -94,7 +94,9 @@ def _ask(members: Members) -> Fields:
         try:
             answers[server.id] = dict(expect(Status, members.call(server.id, Top())).values)
         except ClientError as error:
-            answers[server.id], denial = str(error), error if isinstance(error, DeniedError) else denial
+            answers[server.id] = str(error)
+            if isinstance(error, DeniedError):
+                denial = error
     if denial and all(isinstance(each, str) for each in answers.values()):
         raise denial
     return combine(answers)

@@ -57,14 +57,18 @@ _ROWS_BESIDE_CLIENTS: Final = 10
 def screen_of(picture: Fields, only: str | None, size: os.terminal_size | None) -> list[str]:
     """Return the lines for what `combine` has returned. With a size they fit into it, and name missing servers."""
     names = [only] if only else [name for name in _TABLES if name == "clients" or picture[name]]
-    rows_max = len(picture[only or "clients"]), _ROWS_BESIDE_CLIENTS
-    lines = [visible(f"server {each['server']} is left out: {each['why']}") for each in picture["missing"] if size]
+    first_rows_max = len(picture[only or "clients"])
+    other_rows_max = _ROWS_BESIDE_CLIENTS
+    lines = []
     if size is not None:
-        room = size.lines - len(lines) - 3 * len(names)  # Each table has titles, a remainder and a gap.
-        others = min(_ROWS_BESIDE_CLIENTS, max(room // 4, 1))
-        rows_max = max(room - sum(min(len(picture[name]), others) for name in names[1:]), 1), others
+        lines = [visible(f"server {each['server']} is left out: {each['why']}") for each in picture["missing"]]
+        free_lines = size.lines - len(lines) - 3 * len(names)  # Each table has titles, a remainder and a gap.
+        other_rows_max = min(_ROWS_BESIDE_CLIENTS, max(free_lines // 4, 1))
+        other_rows = sum(min(len(picture[name]), other_rows_max) for name in names[1:])
+        first_rows_max = max(free_lines - other_rows, 1)
     for name in names:
-        lines += [*_table(_TABLES[name], picture[name], rows_max[name != names[0]]), ""]
+        rows_max = first_rows_max if name == names[0] else other_rows_max
+        lines += [*_table(_TABLES[name], picture[name], rows_max), ""]
     lines.pop()
     if size is None:
         return lines

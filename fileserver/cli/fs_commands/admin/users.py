@@ -128,7 +128,8 @@ def _as_row(user: User) -> dict[str, Any]:
 
 
 def _list_users(client: Client, as_json: bool) -> None:
-    found, public = client.users.list(), list[tuple[str, bytes]]()
+    found = client.users.list()
+    public = list[tuple[str, bytes]]()
     with suppress(DeniedError):  # A user without any permission can still list itself.
         public += client.users.public()
     secrets: dict[str, Any] = {**expect(Status, run(client.session.call(ListSecrets()))).values}
@@ -158,12 +159,16 @@ def _list_users(client: Client, as_json: bool) -> None:
 
 
 def _print_secrets(name: str, own: dict[str, Any], *, has_token: bool) -> None:
-    for kind in ["token"] * has_token + ["key"] * own["has_key"]:
-        print(name, kind, "set", own[f"{kind}_set"] or "unknown")
+    if has_token:
+        print(name, "token set", own["token_set"] or "unknown")
+    if own["has_key"]:
+        print(name, "key set", own["key_set"] or "unknown")
     for old in own["old_secrets"]:
         print(name, f"old-{old['kind']}", "set", old["set"] or "unknown", "ends", old["ends"])
     if tokens := own["join_tokens"]:
-        print(name, "join-tokens may be valid" + (f" if made after {date}" if (date := tokens["made_after"]) else ""))
+        date = tokens["made_after"]
+        condition = f" if made after {date}" if date else ""
+        print(name, f"join-tokens may be valid{condition}")
 
 
 @users.command()
@@ -182,7 +187,8 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     """
     if certificate and file is not None:
         raise click.UsageError("--certificate makes no token, so it can't be combined with --from")
-    chosen, has_token = secret_of("--from", file), not certificate and name != _ANYONE.name
+    chosen = secret_of("--from", file)
+    has_token = not certificate and name != _ANYONE.name
     with cluster.connected() as client:
         try:
             is_first = not client.users.list()
@@ -355,8 +361,10 @@ def quota(
 
 def _change_quota(client: Client, prefix: bytes, size: int | None, files: int | None) -> None:
     old = next((each for each in client.users.quotas() if each.prefix == prefix), None)
-    bytes_max = size if size is not None else old.bytes_max if old else 0
-    files_max = files if files is not None else old.files_max if old else 0
-    if not (bytes_max or files_max):
+    if size is None:
+        size = old.bytes_max if old else 0
+    if files is None:
+        files = old.files_max if old else 0
+    if not (size or files):
         raise BadRequestError("a quota needs a limit; remove it with --none")
-    client.users.set_quota(prefix, bytes_max=bytes_max, files_max=files_max)
+    client.users.set_quota(prefix, bytes_max=size, files_max=files)

@@ -48,15 +48,18 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
         servers_of(ServerStatus.parse(client.status()))  # This refuses a server without a cluster.
         client.checkpoint(name)
         # Before the checkpoint, the server may have known only earlier members.
-        servers = servers_of(status := ServerStatus.parse(client.status()))
+        status = ServerStatus.parse(client.status())
+        servers = servers_of(status)
         with Members(cluster.client_with(cluster.auth(), *status.addresses.values()), status) as members:
             digests, files, unreadable = _digests(members, servers, name, cluster.timeout_seconds)
         for server, path in sorted(unreadable.items()):
             click.echo(f"server {server} can't read {visible(path)}, and no other server has sent it", err=True)
         silent = sorted(servers.keys() - digests.keys())
         hidden = [each for each in silent if each not in unreadable and why_silent(status, each, "")]
-        if (digest := majority_digest(digests, servers.values())) is None:
-            if len(votes := dict.fromkeys(it for server, it in digests.items() if servers[server].voter)) > 1:
+        digest = majority_digest(digests, servers.values())
+        if digest is None:
+            votes = dict.fromkeys(each for server, each in digests.items() if servers[server].voter)
+            if len(votes) > 1:
                 groups = "; ".join(f"{_list(digests, each)} have {each}" for each in votes)
                 fail(f"the servers differ, and there is no majority: {groups}", Exit.FAILED)
             if unreadable:
@@ -81,7 +84,9 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
         )
     if late := [server for server in silent if server not in unreadable]:
         click.echo(f"not compared, because of no answer in time: {named(late)}", err=True)
-    sys.exit(Exit.FAILED if different or unreadable else Exit.NOT_APPLIED if silent else Exit.OK)
+    if different or unreadable:
+        sys.exit(Exit.FAILED)
+    sys.exit(Exit.NOT_APPLIED if silent else Exit.OK)
 
 
 def _stop(
@@ -120,11 +125,13 @@ def _digests(
             if checkpoint.digest is not None:
                 digests[server] = checkpoint.digest
             unreadable[server] = checkpoint.unreadable
-            if (hashed := (checkpoint.files, checkpoint.large_bytes)) > progress[server]:
+            hashed = (checkpoint.files, checkpoint.large_bytes)
+            if hashed > progress[server]:
                 progress[server] = hashed
                 deadlines[server] = time.monotonic() + timeout_seconds
         time.sleep(POLL_SECONDS)
-    return digests, max(progress.values())[0], {server: path for server, path in unreadable.items() if path}
+    files, _ = max(progress.values())
+    return digests, files, {server: path for server, path in unreadable.items() if path}
 
 
 def _list(digests: Mapping[int, str], wanted: str) -> str:

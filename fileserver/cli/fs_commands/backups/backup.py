@@ -98,7 +98,8 @@ def backup(
                 with nullcontext(sys.stdout.buffer) if file in _STANDARD_OUTPUT else open(file, "wb") as stream:
                     dump, is_on_disk = save_to_stream(client, stream, bar, query)
             else:
-                dump, is_on_disk = save_to_file(client, Path(file), bar, query, warn, replace=overwrite), True
+                dump = save_to_file(client, Path(file), bar, query, warn, replace=overwrite)
+                is_on_disk = True
     except FileExistsError as error:
         fail(f"{error}: choose another name, or use {'--overwrite' if os.path.isfile(file) else '--into DIR'}")
     except OSError as error:

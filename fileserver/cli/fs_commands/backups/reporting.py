@@ -53,7 +53,8 @@ class Bar:
         self.files += 1
         self.size_bytes += size_bytes
         if self._bars and (self.files >= self._next_files or self.size_bytes >= self._next_bytes):
-            self._next_files, self._next_bytes = self.files + _SHOWN_FILES, self.size_bytes + _SHOWN_BYTES
+            self._next_files = self.files + _SHOWN_FILES
+            self._next_bytes = self.size_bytes + _SHOWN_BYTES
             done = f"{self.files:,} of {self.expected:,} files, {self.size_bytes / 1e6:,.0f} MB"
             self._bars.update(self._bars.task_ids[0], total=self.expected, completed=self.files, done=done)
 
@@ -114,4 +115,4 @@ def counted_settings(settings: ClusterSettings) -> str:
 
 def counted(count: int, what: str) -> str:
     """Return "1 file" or "1,200 files"."""
-    return f"{count:,} {what}{'s' * (count != 1)}"
+    return f"{count:,} {what}{'' if count == 1 else 's'}"

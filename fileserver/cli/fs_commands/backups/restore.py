@@ -6,6 +6,7 @@ import sys
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import NoReturn
 
 import click
 
@@ -103,10 +104,7 @@ def restore(
             run = check_backup if check else partial(load, client, progress=bar)
             restored = run(source, salvages=skip_damaged)
     except BadBackup as error:
-        for problem in error.problems if isinstance(error, DamagedContent) and error.problems[1:] else ():
-            warn(problem)
-        advice = "; --skip-damaged restores everything else" if isinstance(error, DamagedContent) else ""
-        fail(f"{name} can't be restored: {error}{advice}")
+        _fail_as_bad(name, error)
     except ClusterTooOld:
         fail(f"this cluster is too old to restore {name}: start all of its servers with release {__version__}")
     except NotEmpty:
@@ -120,6 +118,15 @@ def restore(
     _report(restored, verdict if check else "restored", as_json=as_json)
     if restored.damaged:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
+
+
+def _fail_as_bad(name: str, error: BadBackup) -> NoReturn:
+    if not isinstance(error, DamagedContent):
+        fail(f"{name} can't be restored: {error}")
+    if len(error.problems) > 1:  # A single problem is the error's own text.
+        for problem in error.problems:
+            warn(problem)
+    fail(f"{name} can't be restored: {error}; --skip-damaged restores everything else")
 
 
 def _tell_of_access(settings: ClusterSettings) -> None:
@@ -136,7 +143,8 @@ def _tell_of_access(settings: ClusterSettings) -> None:
 
 def _warn_if_signed_out(cluster: ClusterAccess, settings: ClusterSettings) -> None:
     """Say so if the restore has replaced the user who ran it, such as the admin that ``init`` has made."""
-    if not (settings.users and (user := cluster.user)):
+    user = cluster.user
+    if not (settings.users and user):
         return
     with suppress(ClientError), cluster.bulk_client() as client:
         try:
@@ -159,14 +167,18 @@ def _report(restored: Backup, done: str, *, as_json: bool) -> None:
         fail(f"the restore is incomplete, as the cluster lacks {what}: {advice}", Exit.PARTLY_DONE)
     kept = restored.tally.kept_versions
     if as_json:
-        users, quotas = len(restored.settings.users), len(restored.settings.quotas)
-        lost, damaged = ([*map(path_in_backup, each)] for each in (restored.lost, restored.damaged))
+        users = len(restored.settings.users)
+        quotas = len(restored.settings.quotas)
+        lost = [path_in_backup(name) for name in restored.lost]
+        damaged = [path_in_backup(name) for name in restored.damaged]
         optional = {"kept_versions": kept, "lost": lost, "damaged": damaged}
         more = {key: it for key, it in optional.items() if it}
         print_json(version=restored.version, files=restored.files, users=users, quotas=quotas, **more)
         return
     what = f"{counted(restored.files, 'file')}{counted_settings(restored.settings)}"
     note = f", with {counted(kept, 'kept version')}" if kept else ""
-    note += "" if restored.settings.users else "; the backup has no users"
-    note += f"; it lacks {counted(len(restored.lost), 'lost file')}" if restored.lost else ""
+    if not restored.settings.users:
+        note += "; the backup has no users"
+    if restored.lost:
+        note += f"; it lacks {counted(len(restored.lost), 'lost file')}"
     print(f"{what} {done}, as they were at version {restored.version}{note}")

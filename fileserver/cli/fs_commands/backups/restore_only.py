@@ -50,8 +50,10 @@ class _Report(PrintedReport):
 def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: bool) -> Choice:
     """Return the files that the options name. Refuse an ``--into`` that would garble their names."""
     with explained_errors():
-        prefix, target = (path_of(encode_prefix(os.fsencode(it))) for it in (only, only if into is None else into))
-    is_folder, is_into_folder = (not it or it.endswith(b"/") for it in (prefix, target))
+        prefix = path_of(encode_prefix(os.fsencode(only)))
+        target = prefix if into is None else path_of(encode_prefix(os.fsencode(into)))
+    is_folder = not prefix or prefix.endswith(b"/")
+    is_into_folder = not target or target.endswith(b"/")
     if is_folder and not is_into_folder:
         raise click.UsageError(f"--only names a folder, so --into has to end with a slash too: use --into {into}/")
     if is_into_folder and not is_folder:
@@ -82,7 +84,8 @@ def restore_only(
             try:
                 Writer(client, report, overwrites=overwrites, is_dry_run=is_dry_run).restore(selection)
             except ClientError as error:
-                if is_dry_run or not (done := report.counts["transferred"]):
+                done = report.counts["transferred"]
+                if is_dry_run or not done:
                     raise
                 report.hide_bar()
                 advice = f"only {done:,} of {selection.files:,} files were restored; run the command again for the rest"
@@ -103,7 +106,9 @@ def restore_only(
 def _stale_journals(client: Client, prefix: bytes, selection: ChosenFiles) -> list[bytes]:
     """Return the journals that would stay next to a chosen database, and so undo its restore or damage it."""
     journals = [it.name for it in client.scan(prefix) if it.size_bytes and it.name.endswith((b"-wal", b"-journal"))]
-    chosen = {*journals, *map(database_of, journals)}.intersection(it.name for it in selection) if journals else ()
+    if not journals:
+        return []
+    chosen = {*journals, *map(database_of, journals)}.intersection(entry.name for entry in selection)
     return [it for it in journals if it not in chosen and database_of(it) in chosen]
 
 

@@ -28,7 +28,9 @@ def explaining_absence(client: Client, name: bytes, version: int | None) -> Iter
 
 
 def _explain(client: Client, name: str, version: int) -> str:
-    for change in client.log(since=version, until=version) if version else ():
+    if not version:
+        return "there is no version 0 yet"
+    for change in client.log(since=version, until=version):
         if change.text_name == name:
             verb = "was deleted" if change.what == "delete" else "expired"
             return f"{name} doesn't exist at version {version}: it {verb} then"

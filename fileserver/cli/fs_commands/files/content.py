@@ -110,7 +110,9 @@ class _Input:
         self._file: Final = file
         self._name: Final = name
         self._guard: Final = ChangeGuard(file)
-        self.seek, self.tell, self.seekable = file.seek, file.tell, file.seekable
+        self.seek = file.seek
+        self.tell = file.tell
+        self.seekable = file.seekable
 
     def content(self) -> bytes | Readable:
         """Return the content, or something that reads it."""

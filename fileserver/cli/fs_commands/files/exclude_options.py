@@ -47,7 +47,8 @@ def _lines_of(file: str) -> str | IgnoreFile:
     from fileserver.client.selection.exclusions import IgnoreFile  # noqa: PLC0415 - it takes time, and few need it
 
     try:
-        with click.open_file(path := expanduser(file), "rb") as opened:
+        path = expanduser(file)
+        with click.open_file(path, "rb") as opened:
             text = decode_text(opened.read()) + "\n"
     except OSError as error:
         fail(f"--exclude-from: {file}: {error.strerror}")

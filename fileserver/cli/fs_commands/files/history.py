@@ -59,7 +59,9 @@ def log(
             _show(change, author, as_json)
             last_version = change.version
         sys.stdout.flush()
-        for new in news or ():
+        if news is None:
+            return
+        for new in news:
             if new.what == "reset":
                 last_version = (since or 0) - 1  # This may be another cluster, with lower versions.
                 click.echo(_GAP, err=True)
@@ -74,7 +76,10 @@ def _show(change: LoggedChange, author: str | None, as_json: bool) -> None:
     client = change.client or _NOBODY
     if author is not None and client != author:
         return
-    version, what, size_bytes, age_seconds = change.version, change.what, change.size_bytes, change.age_seconds
+    version = change.version
+    what = change.what
+    size_bytes = change.size_bytes
+    age_seconds = change.age_seconds
     if as_json:
         print_json(
             version=version,
@@ -107,13 +112,22 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     """
     with cluster.connected() as client:
         found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))
-        former = former_name(client.session, renamed) if (renamed := last_rename(found)) else None
+        renamed = last_rename(found)
+        former = former_name(client.session, renamed) if renamed else None
     is_table = is_terminal(sys.stdout) and not as_json
     if is_table:
         click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)
     for each in map(versioned, found):
-        state = "deleted" if each.is_deletion else "kept" if each.is_kept else "current" if each.is_latest else "recent"
-        date, author = local_date(each.modified) if each.modified else "-", each.client or _NOBODY
+        if each.is_deletion:
+            state = "deleted"
+        elif each.is_kept:
+            state = "kept"
+        elif each.is_latest:
+            state = "current"
+        else:
+            state = "recent"
+        date = local_date(each.modified) if each.modified else "-"
+        author = each.client or _NOBODY
         if as_json:
             flags = {"deleted": each.is_deletion, "kept": each.is_kept, "latest": each.is_latest}
             optional = {key: it for key, it in (flags | {"replaced": json_date(each.replaced)}).items() if it}

@@ -43,7 +43,7 @@ HUMAN_READABLE: Final = click.option(
 @click.argument("folders", nargs=-1, metavar="[FOLDER]...", shell_complete=complete_name)
 @click.option("-l", "is_long", is_flag=True, help="Also show the size and the local time, and on a terminal the mode.")
 @click.option("-R", "--recursive", is_flag=True, help="Also list everything below the folders.")
-@click.option("-a", "-1", is_flag=True, hidden=True, expose_value=False)  # Habits that ask for what happens anyway.
+@click.option("-a", "-1", is_flag=True, hidden=True, expose_value=False)  # Accepted for compatibility with ls.
 @AT
 @SKIP_UNKNOWN
 @HUMAN_READABLE
@@ -70,7 +70,8 @@ def ls(
     with cluster.connected() as client:
         for folder in folders or [""]:
             name = find_name(client, folder) if folder else b""
-            version, found = None, None
+            version = None
+            found = None
             if at is None:
                 if (found := _entries(client, name, recursive)) is None:
                     report_missing(name)
@@ -108,7 +109,8 @@ def ls(
 def _print_entries(
     prefix: bytes, entries: Sequence[FileInfo], *, is_long: bool, is_short: bool, as_json: bool, shows_modes: bool
 ) -> None:
-    sizes = ["-" if each.is_folder else (short_size if is_short else str)(each.size_bytes) for each in entries]
+    format_size = short_size if is_short else str
+    sizes = ["-" if each.is_folder else format_size(each.size_bytes) for each in entries]
     width = max(map(len, sizes), default=0)
     for entry, size in zip(entries, sizes, strict=True):
         if as_json:
@@ -123,8 +125,9 @@ def _print_entries(
 
 def _entries(client: Client, name: bytes, recursive: bool) -> tuple[bytes, Sequence[FileInfo]] | None:
     """Return the prefix of a folder and its entries, or else no prefix and the file of this name, or else None."""
-    prefix = name and with_slash(name)
-    if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive)) or not name:
+    prefix = with_slash(name) if name else b""
+    entries = () if is_too_long(prefix) else client.dir(prefix, recursive=recursive)
+    if entries or not name:
         return prefix, _below(prefix, entries, recursive)
     with suppress(NoSuchFileError):
         return b"", [client.info(name)]
@@ -149,8 +152,10 @@ def _below(prefix: bytes, entries: Sequence[FileInfo], recursive: bool) -> list[
 
 def report_missing(name: bytes) -> None:
     """Say that a name is neither a file nor a folder, with the right command if it was typed like a local path."""
-    text, hint = shown(name.decode(), sys.stderr), ""
-    if not (plain := plain_path(text)):
+    text = shown(name.decode(), sys.stderr)
+    hint = ""
+    plain = plain_path(text)
+    if not plain:
         hint = "; leave out the name for the top level"
     elif plain != text:
         command = click.get_current_context().command.name or ""

@@ -256,7 +256,9 @@ def _check_clashes(client: Client, selections: Sequence[_Selection], leaving: Co
     new = [new for each in selections for _, new in each.pairs()]
     if obstacles := obstacles_among([name for name in present if name not in leaving], new):
         obstacle = shown(min(obstacles).decode(), sys.stderr)
-        command = command_line("rm", *["-r"] * (is_tree := obstacle.endswith("/")), obstacle)
+        is_tree = obstacle.endswith("/")
+        flags = ["-r"] if is_tree else []
+        command = command_line("rm", *flags, obstacle)
         what = "a folder, which a file can't replace" if is_tree else "a file, so it can't be a folder too"
         fail(f"{obstacle.removesuffix('/')} is {what}: choose another name, or first delete it with {command}")
 
@@ -326,19 +328,29 @@ class _Job:
         try:
             with self._client.transaction() as transaction:
                 for name, new in pairs:
-                    if self._action == "delete":
-                        transaction.delete(name)
-                    else:
-                        (transaction.rename if self._action == "move" else transaction.copy)(name, new)
+                    match self._action:
+                        case "delete":
+                            transaction.delete(name)
+                        case "move":
+                            transaction.rename(name, new)
+                        case "copy":
+                            transaction.copy(name, new)
         except NoSuchFileError:
+            if len(pairs) <= 1:
+                return False
+            # Bisect until each missing file is alone.
             half = len(pairs) // 2
-            return half > 0 and self._change(pairs[:half]) | self._change(pairs[half:])
+            changed_first = self._change(pairs[:half])
+            changed_second = self._change(pairs[half:])
+            return changed_first or changed_second
         self._done.extend(pairs)
         return True
 
     def _list_done(self) -> None:
         """List the changes if that was asked for. This comes last, so that a closed pipe can't interrupt them."""
-        for name, new in self._done if self._as_json or self._is_dry_run else ():
+        if not (self._as_json or self._is_dry_run):
+            return
+        for name, new in self._done:
             names = {"name": name} if self._action == "delete" else {"name": name, "target": new}
             if self._as_json:
                 print_json(action=self._action, **names)

@@ -151,7 +151,8 @@ def _undo(command: str, name: bytes, *options: str) -> str:
 
 
 def _revert_folder(client: Client, then: Located, options: _Options) -> None:
-    folder, patterns = then.name, options.exclusions.patterns
+    folder = then.name
+    patterns = options.exclusions.patterns
     is_whole = not (options.is_dry_run or patterns or then.instant.unknown)
     differences = [] if is_whole else _differences(client, then, options)
     announce(then.instant)
@@ -160,11 +161,14 @@ def _revert_folder(client: Client, then: Located, options: _Options) -> None:
             print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
         return
     before = client.instant(folder, _END_OF_TIME, skip_unknown=True).version
-    selection = [*(f"--exclude={each}" for each in patterns), *["--skip-unknown"] * options.skips_unknown]
+    selection = [f"--exclude={each}" for each in patterns]
+    if options.skips_unknown:
+        selection.append("--skip-unknown")
     undo = _undo("revert -r", folder, *selection, "--at", str(before))
     count = _revert_at_once(client, then) if is_whole else None
     if count is None:
-        differences = _differences(client, then, options) if is_whole else differences
+        if is_whole:
+            differences = _differences(client, then, options)
         # This comes first, because an interruption leaves only a part done.
         if len(differences) > (0 if is_whole else TRANSACTION_FILES):
             warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
@@ -178,7 +182,7 @@ def _revert_folder(client: Client, then: Located, options: _Options) -> None:
         unknown = client.instant(folder, before, skip_unknown=True).unknown
         if unknown and (is_whole or {*unknown.names} & {each.name for each in differences}):
             undo = "that can't be undone, because no rule has kept all that it replaced"
-    warn(f"reverted {count:,} file{'s' * (count != 1)}; {undo}")
+    warn(f"reverted {count:,} file{'' if count == 1 else 's'}; {undo}")
 
 
 def _name_skipped(selection: Selection) -> bool:
@@ -190,7 +194,8 @@ def _name_skipped(selection: Selection) -> bool:
 
 def _report_expiring(client: Client, folder: bytes) -> None:
     """Name the locks, and warn of other files that expire."""
-    _name_skipped(selection := run(select(client.session, folder)))
+    selection = run(select(client.session, folder))
+    _name_skipped(selection)
     if expiring := [name for name, file in selection.files.items() if file.deadline_us]:
         advice = f"if that is part of the damage, run {command_line('touch', _shown(expiring[0]), '0')}"
         warn(f"warning: {len(expiring):,} of the files will expire; {advice}")
@@ -208,7 +213,8 @@ def _revert_at_once(client: Client, then: Located) -> int | None:
 
 def _differences(client: Client, then: Located, options: _Options) -> list[Difference]:
     """Return the files to revert, and name those that are skipped."""
-    version, skips = then.instant.version, options.skips_unknown
+    version = then.instant.version
+    skips = options.skips_unknown
     try:
         differences, unknown = run(
             compare(client.session, then.name, version, options.exclusions, skips_unknown=skips, warn=warn)

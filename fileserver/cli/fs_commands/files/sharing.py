@@ -54,7 +54,8 @@ def share(cluster: ClusterAccess, name: str, expires: int, endpoint: str | None,
         found = find_name(client, name)
         if found.endswith(b"/") or (not client.exists(found) and is_folder(client, found)):
             fail(f"{shown(found.decode(), sys.stderr)} is a folder, and a link leads to one file: name a file")
-        target, host = endpoint or _forwarded_endpoint(client), client.session.servers.addresses[0].host
+        target = endpoint or _forwarded_endpoint(client)
+        host = client.session.servers.addresses[0].host
         url = run(make_link(client.session.call, found, expires, target, host, on_new_key=_tell_of_key))
     if as_json:
         print_json(name=found, path=path_of(found), url=url, expires_in=expires)
@@ -72,7 +73,8 @@ def _tell_of_key(user: str) -> None:
 
 def _forwarded_endpoint(client: Client) -> str | None:
     """Return the S3 port beside a forwarded client port, if the cluster's own S3 address can't be reached from here."""
-    status, given = ServerStatus.parse(client.status()), client.session.servers.addresses[0]
+    status = ServerStatus.parse(client.status())
+    given = client.session.servers.addresses[0]
     server = next((each for each in status.servers if each.id == status.id), None)
     if not (status.s3_url and server and server.s3) or given in status.addresses.values():
         return None

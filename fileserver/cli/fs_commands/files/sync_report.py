@@ -39,7 +39,8 @@ class PrintedReport:
         """Show a new bar."""
         self.hide_bar()
         if self.shows_bar and files:
-            self._files, self._done_files = files, 0
+            self._files = files
+            self._done_files = 0
             self._bar = _new_bar()
             self._bar.add_task(f"0 of {files:,} files", total=size_bytes or None)
             self._bar.start()
@@ -54,7 +55,8 @@ class PrintedReport:
 
     def hide_bar(self) -> None:
         """Remove the bar, and restore the cursor."""
-        bar, self._bar = self._bar, None
+        bar = self._bar
+        self._bar = None
         if bar is not None:
             bar.stop()
 
@@ -65,10 +67,11 @@ class PrintedReport:
         else:
             self.counts["transferred"] += 1
             self.counts["bytes"] += size_bytes
+        _, target = self.paths_of(path)
         if self._as_json:
-            self._print_json(action=action, path=_text(self.paths_of(path)[1]), size=size_bytes)
+            self._print_json(action=action, path=_text(target), size=size_bytes)
         elif self._lists:
-            self._print(f"{action} {_text(self.paths_of(path)[1])}", sys.stdout)
+            self._print(f"{action} {_text(target)}", sys.stdout)
 
     def unchanged(self) -> None:
         """Count a file that was skipped."""
@@ -76,7 +79,8 @@ class PrintedReport:
 
     def failed(self, path: bytes, why: str) -> None:
         """Print a failure, unless the previous run had it too."""
-        source = _text(self.paths_of(path)[0])
+        source_path, _ = self.paths_of(path)
+        source = _text(source_path)
         failure = source, why
         if failure not in self._failures and failure not in self._earlier_failures:
             self.warn(f"{source}: {why}" if source else why)
@@ -114,7 +118,8 @@ class PrintedReport:
     def begin_run(self) -> None:
         """Count from zero again."""
         self.counts.clear()
-        self._earlier_failures, self._failures = self._failures, set()
+        self._earlier_failures = self._failures
+        self._failures = set()
 
     def _print_json(self, **values: object) -> None:
         self._print(json.dumps(values), sys.stdout)

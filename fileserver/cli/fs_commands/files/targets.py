@@ -43,7 +43,8 @@ def refuse_local_target(cluster: ClusterAccess, sources: Sequence[str], target: 
     context = click.get_current_context()
     is_upload = context.command.name == "put"
     advice = []
-    if (plain := plain_path(target)) or is_upload:
+    plain = plain_path(target)
+    if plain or is_upload:
         flags = ["-r"] if context.params.get("recursive") else []
         advice.append(f"use {command_line(context.command.name or '', *flags, *sources, plain)}")
     else:
@@ -66,7 +67,8 @@ def looks_misplaced(cluster: ClusterAccess, target: str) -> bool:
 
 def refuse_remote_target(target: str) -> None:
     """End the program if a local target looks like a URL or a path on another host, unless its directory exists."""
-    if re.match(f"{_REMOTE}|{_REPOSITORY}", target) and not os.path.lexists(top := target.partition("/")[0]):
+    top, _, _ = target.partition("/")
+    if re.match(f"{_REMOTE}|{_REPOSITORY}", target) and not os.path.lexists(top):
         fail(
             f"{top} looks like another host or a storage service, but the target has to be on this machine: name a "
             "local path and copy from there, or give the whole path if that name is meant"
@@ -80,7 +82,8 @@ def warn_of_odd_name(client: Client, argument: str) -> None:
     it is done only for people.
     """
     if _odd_folder(argument):
-        advice = f"; did you mean {plain}?" if (plain := plain_path(argument)) else ""
+        plain = plain_path(argument)
+        advice = f"; did you mean {plain}?" if plain else ""
         warn(f"warning: the name {argument} was stored as typed, but it {why_odd(argument)}{advice}")
     elif is_terminal(sys.stderr) and (clash := _clash(client, encode_name(os.fsencode(argument)))):
         warn(f"warning: {shown(clash.decode(), sys.stderr)} is both a file and a folder, so get can't download both")

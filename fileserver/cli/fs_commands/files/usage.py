@@ -69,11 +69,13 @@ def du(
 
 def _add_up(client: Client, prefix: bytes, max_depth: int | None) -> list[tuple[bytes, int, int]]:
     """Return each folder with its bytes and files at one instant. A folder comes after those that it contains."""
-    sizes, files = Counter({prefix: 0}), Counter[bytes]()
+    sizes = Counter({prefix: 0})
+    files = Counter[bytes]()
     with run(client.session.download(ListFiles(prefix))) as listing:
         for name, file in (each for page in pages_of(listing) for each in page.files):
             for relative in b"", *folders_above(name[len(prefix) :])[:max_depth]:
                 sizes[prefix + relative] += file.size
-                files[prefix + relative] += not name.endswith(b"/")
+                if not name.endswith(b"/"):
+                    files[prefix + relative] += 1
     ordered = sorted(sizes, key=lambda folder: path_of(folder) + AFTER_ALL_PATHS)
     return [(folder, sizes[folder], files[folder]) for folder in ordered]
