@@ -151,17 +151,28 @@ class ClusterConfig:
             "http_hosts": list(self.http_hosts),
             "idle_timeout": self.idle_timeout_us / 1_000_000,
             "request_progress_timeout": self.request_progress_timeout_us / 1_000_000,
-            **({} if self.new_cluster else {"new_cluster": False}),  # Release 0.2.0 refuses the key.
-            **({} if self.content_memory_bytes is None else {"content_memory_bytes": self.content_memory_bytes}),
-            **({} if (age := self.backup_age_max_seconds) == BACKUP_AGE_MAX_SECONDS else {"backup_age_max": age}),
-            **({"metric_names": True} if self.metric_names else {}),
-            **({"access_log": True} if self.access_log else {}),
-            **({} if self.slow_request_us == SLOW_REQUEST_US else {"slow_request": self.slow_request_us / 1_000_000}),
-            **({} if self.log_file_bytes == LOG_FILE_BYTES else {"log_file_bytes": self.log_file_bytes}),
-            **({"tls": self.tls} if self.tls else {}),
-            **({"wants_vote": True} if self.wants_vote else {}),
-            **({"replaces": self.replaces} if self.replaces else {}),
         }
+        # Earlier releases refuse keys that they don't know, so the newer keys are written only if they are set.
+        if not self.new_cluster:
+            document["new_cluster"] = False
+        if self.content_memory_bytes is not None:
+            document["content_memory_bytes"] = self.content_memory_bytes
+        if self.backup_age_max_seconds != BACKUP_AGE_MAX_SECONDS:
+            document["backup_age_max"] = self.backup_age_max_seconds
+        if self.metric_names:
+            document["metric_names"] = True
+        if self.access_log:
+            document["access_log"] = True
+        if self.slow_request_us != SLOW_REQUEST_US:
+            document["slow_request"] = self.slow_request_us / 1_000_000
+        if self.log_file_bytes != LOG_FILE_BYTES:
+            document["log_file_bytes"] = self.log_file_bytes
+        if self.tls:
+            document["tls"] = self.tls
+        if self.wants_vote:
+            document["wants_vote"] = True
+        if self.replaces:
+            document["replaces"] = self.replaces
         if self.authority_key:
             document |= {"authority_key": self.authority_key, "certificate_lifetime": self.certificate_lifetime_seconds}
         return json.dumps({key: _without_fraction(value) for key, value in document.items()}, indent=1) + "\n"

@@ -24,7 +24,8 @@ def parse_list(text: str) -> ClusterConfig:
             raise ConfigError("", f"is {what}: write JSON, or a line <id> <host> <client port> for each server")
         if len(fields) != 3:
             raise ConfigError(where, "is not <id> <host> <port>")
-        server_id, port = _digits(f"{where}, id", fields[0]), _digits(f"{where}, port", fields[2])
+        server_id = _digits(f"{where}, id", fields[0])
+        port = _digits(f"{where}, port", fields[2])
         servers.append(server_with_ports(parse_server_id(f"{where}, id", server_id), fields[1], port, f"{where}, port"))
     if not servers:
         raise ConfigError("servers", "no servers found: the file has neither JSON nor lines <id> <host> <port>")

@@ -41,12 +41,14 @@ def parse_config(text: str) -> ClusterConfig:
         ConfigError: the configuration is invalid; the text names the key.
     """
     text = text.removeprefix("\ufeff")  # the byte order mark that some editors put before UTF-8
-    config = parse_json(text) if _COMMENTS.sub("", text, count=1)[:1] in {"{", "["} else parse_list(text)
+    is_json = _COMMENTS.sub("", text, count=1).startswith(("{", "["))
+    config = parse_json(text) if is_json else parse_list(text)
     if config.election_timeout_min_us > config.election_timeout_max_us:
         raise ConfigError("election_timeout_ms", "the first number must not be greater than the second")
     if config.heartbeat_us >= config.election_timeout_min_us:
         raise ConfigError("heartbeat_ms", "must be less than election_timeout_ms")
-    if config.authority_key and ((tls := config.tls_of("peer")) is None or tls.key is not None):
+    peer_tls = config.tls_of("peer")
+    if config.authority_key and (peer_tls is None or peer_tls.key is not None):
         why = 'needs "tls" for the peer port, without "key": the server writes its certificate and key into "cert"'
         raise ConfigError("authority_key", why)
     return config

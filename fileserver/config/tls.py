@@ -57,7 +57,9 @@ def key_of(tls: Mapping[str, Any], port: str, name: str) -> str:
 def tls_of(tls: Mapping[str, Any], port: str) -> TlsConfig | None:
     """Combine the settings for all ports with those for one."""
     own = tls.get(_section(tls, port), {})
-    found = {} if own is False else {key: value for key, value in {**tls, **own}.items() if key not in PORTS}
+    if own is False:
+        return None
+    found = {key: value for key, value in {**tls, **own}.items() if key not in PORTS}
     if not found:
         return None
 
