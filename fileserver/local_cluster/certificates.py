@@ -72,7 +72,8 @@ def make_certificates(
     hosts |= {name: set() for name in clients}
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        made, ca = [], directory / "ca.pem"
+        made = []
+        ca = directory / "ca.pem"
         if not ca.exists():
             validity = LASTING if is_lasting else from_now(CA_DAYS)
             made.append(_save(ca, *Authority.new(config.cluster if config else "quintet", validity).pem))
@@ -99,7 +100,8 @@ def refresh_certificates(config: ClusterConfig, *, has_moved: bool) -> None:
 
 def client_files(config: ClusterConfig, server_id: int | None = None) -> TlsFiles | None:
     """Return the files with which a client on a server's machine can connect; None if the servers don't use TLS."""
-    tls, files = config.tls_of("client"), config.tls_files("client", server_id or config.servers[0].server_id)
+    tls = config.tls_of("client")
+    files = config.tls_files("client", server_id or config.servers[0].server_id)
     if tls is None or files is None:
         return None
     return files if tls.client_cert == "required" else TlsFiles(ca=files.ca)

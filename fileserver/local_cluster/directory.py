@@ -80,7 +80,9 @@ def prepare(
         _check_same_cluster(directory, config)
         if request.s3:
             config = attrs.evolve(config, servers=tuple(map(with_s3, config.servers)))
-        config = attrs.evolve(config, directory=directory, tls=config.tls or (LOCAL_TLS if request.tls else {}))
+        if request.tls and not config.tls:
+            config = attrs.evolve(config, tls=LOCAL_TLS)
+        config = attrs.evolve(config, directory=directory)
         binding.check_free(pair for server in config.servers for pair in binding.addresses_of(server))
         has_moved = stored is not None and [*map(as_member, stored.servers)] != [*map(as_member, config.servers)]
         refresh_certificates(config, has_moved=has_moved)

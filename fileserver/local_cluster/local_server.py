@@ -73,7 +73,8 @@ class LocalServer:
             return False
         if address in (self.configured, self.listening, self.address):
             return True
-        named, own = {*resolve(address.host)}, {*resolve(self.listening.host), *resolve(self.configured.host)}
+        named = {*resolve(address.host)}
+        own = {*resolve(self.listening.host), *resolve(self.configured.host)}
         if self.listening.host in _LOOPBACK_OF:
             own |= set(filter(is_loopback, named))
         # `localhost` often stands for both 127.0.0.1 and ::1, and the server listens on one of them.

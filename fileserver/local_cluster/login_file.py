@@ -74,7 +74,8 @@ def save(login: Login, authority: str | None = None, path: Path | None = None) -
     """Replace the stored login atomically. ``authority`` is the text for its ``tls.ca``. Raises OSError."""
     from fileserver.host.durable_file import make_directories, write_durably  # noqa: PLC0415 - most commands only read
 
-    path, tls = path or login_path(), login.tls
+    path = path or login_path()
+    tls = login.tls
     make_directories(path.parent, is_personal=True)  # Under `sudo -E`, root writes to the user's home.
     ca = tls and tls.ca and tls.ca.name
     if authority is not None:

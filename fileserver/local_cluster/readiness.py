@@ -62,8 +62,10 @@ async def wait_until_ready(config: ClusterConfig, report: Callable[[str], None])
     details = [f"server {leader} leads", f"files: {statuses[leader]['files']}"]
     if behind := catch_up.described():
         details.append(behind)
-    if not os.environ.get(SILENCE) and (why := why_exposed(config, has_users=bool(statuses[leader].get("users")))):
-        report(f"warning: {why}")
+    if not os.environ.get(SILENCE):
+        has_users = bool(statuses[leader].get("users"))
+        if why := why_exposed(config, has_users=has_users):
+            report(f"warning: {why}")
     return f"cluster ready after {seconds:.1f} s: {clients} ({'; '.join(details)})"
 
 
@@ -83,15 +85,22 @@ def why_no_leader(statuses: Statuses) -> str | None:
 
 def why_no_running_leader(statuses: Statuses) -> str | None:
     """Like `why_no_leader`, but don't accept a dead leader that the other servers haven't missed yet."""
-    is_running = any(status.get("leader") in statuses for status in statuses.values())
-    return why_no_leader(statuses) or (None if is_running else "no running server leads")
+    if obstacle := why_no_leader(statuses):
+        return obstacle
+    if not any(status.get("leader") in statuses for status in statuses.values()):
+        return "no running server leads"
+    return None
 
 
 def why_not_ready(statuses: Statuses) -> str | None:
     """Like `why_no_running_leader`, but also wait for the cluster's version and id."""
-    is_starting = any(status.get("cluster_id") is None for status in statuses.values())
-    obstacle = why_no_running_leader(statuses) or ("a server doesn't know its cluster's id" if is_starting else None)
-    return obstacle or ("the cluster version hasn't risen" if awaiting_upgrade(statuses) else None)
+    if obstacle := why_no_running_leader(statuses):
+        return obstacle
+    if any(status.get("cluster_id") is None for status in statuses.values()):
+        return "a server doesn't know its cluster's id"
+    if awaiting_upgrade(statuses):
+        return "the cluster version hasn't risen"
+    return None
 
 
 @attrs.define(slots=True)

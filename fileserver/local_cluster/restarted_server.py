@@ -38,7 +38,10 @@ class RestartedServer:
         # After SIGTERM, a server releases its pid file a moment before it ends.
         if not pidfile.is_held(self._pid_file) and (self._was_killed or not is_running(self.pid)):
             return -signal.SIGKILL if self._was_killed else 0
-        while self._unsent and (signalled := pidfile.signal_holder(self._pid_file, self._unsent[0])) is not None:
+        while self._unsent:
+            signalled = pidfile.signal_holder(self._pid_file, self._unsent[0])
+            if signalled is None:
+                break
             self.pid = signalled
             del self._unsent[0]
         if self._unsent and self._was_killed and pidfile.is_held(self._pid_file):

@@ -171,7 +171,8 @@ class _Supervisor:
             await self._resize(wanted, nursery)
             line = await self._wait_until_ready()
         self._was_ready = True
-        config, directory = self._cluster.config, self._cluster.directory.resolve()
+        config = self._cluster.config
+        directory = self._cluster.directory.resolve()
         files = client_files(config)
         others = f"; clients elsewhere need {files.ca.resolve()}" if files and files.ca else ""
         if s3 := config.servers[0].s3:
@@ -190,11 +191,14 @@ class _Supervisor:
         """Report when a server ends, also after it has been started again."""
         status = await wait_for_end(self._cluster.process(server_id))
         self._unreported.discard(server_id)
-        pid_file, log_file = self._pid_file(server_id), self._cluster.log_file(server_id)
+        pid_file = self._pid_file(server_id)
+        log_file = self._cluster.log_file(server_id)
         last_seen = pidfile.version(pid_file)
         # A server that fails at once may not have removed the reason for its previous stop.
         reason = stop_reason.read(pid_file.parent) if status == 0 else None
-        how = how_it_ended(status) + (f": {last_line(log_file)}" if status > 0 else "")
+        how = how_it_ended(status)
+        if status > 0:
+            how += f": {last_line(log_file)}"
         self._report_end(server_id, how, reason, scope)
         while reason is not StopReason.LEFT_CLUSTER:
             version = pidfile.version(pid_file)
@@ -239,11 +243,13 @@ class _Supervisor:
 
     def _running(self) -> dict[int, Process]:
         """Return the processes of the servers that run, by server id."""
-        running, ended = {}, self._cluster.ended()
+        running = {}
+        ended = self._cluster.ended()
         for server_id in self._cluster.running:
+            pid_file = self._pid_file(server_id)
             if server_id not in ended:
                 running[server_id] = self._cluster.process(server_id)
-            elif pidfile.is_held(pid_file := self._pid_file(server_id)):
+            elif pidfile.is_held(pid_file):
                 running[server_id] = RestartedServer(pid_file)
         return running
 

@@ -36,9 +36,11 @@ def new_server(host: str | None, port: int, listen: str | None) -> tuple[ServerC
         (host,) = hosts
     if not is_host(host) or host in {*ALL_INTERFACES, "*"}:
         raise SetupError(f"--host: {host!r} isn't a name or address that other machines can use; --port has the port")
-    if listen is None and not is_loopback(host) and (found := resolve(host)) and all(map(is_loopback, found)):
-        why = f"{host} is {found[0]} on this machine, where others can't reach it"
-        raise SetupError(f"--host: {why}; pass its address, correct /etc/hosts, or add --listen '*'")
+    if listen is None and not is_loopback(host):
+        found = resolve(host)
+        if found and all(map(is_loopback, found)):
+            why = f"{host} is {found[0]} on this machine, where others can't reach it"
+            raise SetupError(f"--host: {why}; pass its address, correct /etc/hosts, or add --listen '*'")
     try:
         server = with_s3(server_at(1, Address(host, port), has_memcached=True))
     except ConfigError as error:

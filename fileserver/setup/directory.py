@@ -63,14 +63,17 @@ def prepared(directory: Path) -> ClusterConfig | None:
         # The next attempt deletes keys and data, so a file of somebody else mustn't pass for the marker.
         marker = (directory / UNFINISHED_NAME).lstat()
         is_marker = stat.S_ISREG(marker.st_mode) and not marker.st_size
-        if foreign := [name for name in names if not (is_marker if name == UNFINISHED_NAME else _is_ours(name))]:
-            raise _in_use(directory, foreign[0])
+        for name in names:
+            is_ours = is_marker if name == UNFINISHED_NAME else _is_ours(name)
+            if not is_ours:
+                raise _in_use(directory, name)
         return None
     try:
         config = load_config(directory / CONFIG_NAME) if CONFIG_NAME in names else None
     except ConfigError as error:
         raise SetupError(f"{error}; correct the file, or choose another --dir") from error
-    if config is None or not config.authority_key or (server := own_server(config)) is None:
+    server = own_server(config) if config else None
+    if config is None or server is None or not config.authority_key:
         raise _in_use(directory, names[0])
     config = attrs.evolve(config, servers=(server,))
     if stop_reason.read(data_directory(config)) is StopReason.LEFT_CLUSTER:

@@ -76,7 +76,9 @@ def found(
 
 
 def _write_first_state(config: ClusterConfig, admin_token: str) -> None:
-    (server,), directory, store = config.servers, data_directory(config), Store()
+    (server,) = config.servers
+    directory = data_directory(config)
+    store = Store()
     replica = Replica(StoreMachine(store), RELEASED.number)
     # The server may run in a different environment, such as systemd's. If that opts in, it raises the version itself.
     replica.upgrade(RELEASED)

@@ -85,10 +85,13 @@ def check_membership(config: ClusterConfig, token: JoinToken) -> None:
 
     with ThreadPoolExecutor(len(servers)) as threads:
         statuses = [each for each in threads.map(ask, servers) if each.cluster_id]
-    own_id, cluster_id = config.servers[0].server_id, identity.read_cluster_id(data_directory(config))
+    own_id = config.servers[0].server_id
+    cluster_id = identity.read_cluster_id(data_directory(config))
     ours = [each for each in statuses if cluster_id in (0, int(each.cluster_id or "", 16))]
     leaders = [each for each in ours if each.leader == each.id]
-    if (statuses and not ours) or any(own_id not in [it.id for it in each.servers] for each in leaders):
+    is_other_cluster = bool(statuses) and not ours
+    is_removed = any(own_id not in [member.id for member in leader.servers] for leader in leaders)
+    if is_other_cluster or is_removed:
         raise SetupError(
             f"server {own_id} in {config.directory} isn't a member of the token's cluster, which was recovered or has "
             "removed it: stop the server, and move the directory away first"
@@ -151,8 +154,11 @@ def _check_peer_ports(status: ServerStatus, own: ServerConfig) -> None:
     """Check that each server whose client port accepts a connection does so on its peer port too."""
 
     def why_blocked(member: MemberStatus) -> str | None:
-        client, peer = Address.parse(member.client), Address.parse(member.peer)
-        if client != own.client and not _why_closed(client) and (why := _why_closed(peer)):
+        client = Address.parse(member.client)
+        peer = Address.parse(member.peer)
+        if client == own.client or _why_closed(client):
+            return None
+        if why := _why_closed(peer):
             return f"this machine can't reach server {member.id} at {peer} ({why}): let that port through the firewall"
         return None
 

@@ -62,12 +62,18 @@ class Job:
 
 def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
     """Return the job that runs ``bin/fs`` with these arguments every night. Change nothing."""
-    timer, unit, follower = f"{_BACKUP}.timer", f"{_BACKUP}.service", f"{_BACKUP}-members.service"
+    timer = f"{_BACKUP}.timer"
+    unit = f"{_BACKUP}.service"
+    follower = f"{_BACKUP}-members.service"
     service.check_installable(this_program("fs"), _BACKUP, timer, unit, follower)
-    requirements.check_directory(directory, _BACKUP, example := "directory, such as /backups/quintet")
-    names = os.listdir(directory) if directory.exists() and not belongs_to(directory, _BACKUP) else ()
-    if other := next((each for each in names if not belongs_to_series(each) and each != "lost+found"), None):
-        raise ServiceError(f"the job would get all of {directory}, which also has {other}; choose another {example}")
+    example = "directory, such as /backups/quintet"
+    requirements.check_directory(directory, _BACKUP, example)
+    if directory.exists() and not belongs_to(directory, _BACKUP):
+        for name in os.listdir(directory):
+            if not belongs_to_series(name) and name != "lost+found":
+                raise ServiceError(
+                    f"the job would get all of {directory}, which also has {name}; choose another {example}"
+                )
     lines = {key: f"{key}={directory}" for key in ("RequiresMountsFor", "ReadWritePaths")}
     units = {timer: shipped(timer), unit: adapted(unit, lines | _lines(_BACKUP, arguments))}
     return Job(_BACKUP, _BACKUP, units | {follower: adapted(follower, _lines(_BACKUP, ["follow"]))}, [directory])
@@ -75,12 +81,15 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
 
 def plan_mount(directory: Path, spool: Path | None, arguments: Sequence[str]) -> Job:
     """Return the job that runs ``bin/fs`` with these arguments from boot on. Change nothing. Also raises MountError."""
-    name, directories = mount_name(directory), [spool.resolve()] if spool and not spool.exists() else []
-    service.check_installable(this_program("fs"), _MOUNT, unit := f"{name}.service")
+    name = mount_name(directory)
+    directories = [spool.resolve()] if spool and not spool.exists() else []
+    unit = f"{name}.service"
+    service.check_installable(this_program("fs"), _MOUNT, unit)
     example = "directory, such as /mnt/shop"
     for each in (directory, *directories):
         requirements.check_directory(each, _MOUNT, example, has_sandbox=False)
-    if (is_running := service.state(unit).is_running) and not (service.UNITS / unit).exists():
+    is_running = service.state(unit).is_running
+    if is_running and not (service.UNITS / unit).exists():
         raise ServiceError(f"{unit} was installed by hand; run `systemctl disable --now {unit}` first")
     if not is_running and os.path.lexists(directory):
         checked_directory(str(directory))

@@ -80,7 +80,9 @@ def _run_as(name: str, *command: str) -> subprocess.CompletedProcess[str]:
     groups = []
     with suppress(KeyError):
         account = pwd.getpwnam(name)
-        user, group, groups = account.pw_uid, account.pw_gid, os.getgrouplist(name, account.pw_gid)
+        user = account.pw_uid
+        group = account.pw_gid
+        groups = os.getgrouplist(name, account.pw_gid)
     return captured(command, user=user, group=group, extra_groups=groups, cwd="/", env={"PATH": os.defpath})
 
 

@@ -50,11 +50,16 @@ class SystemService:
         directory = directory.resolve()
         requirements.check_directory(directory)
         installed = _installed_unit(directory)
-        unit = Unit(this_program(), directory, listen if installed is None else listen or installed.listen)
+        if installed is not None and not listen:
+            listen = installed.listen
+        unit = Unit(this_program(), directory, listen)
         now = state()
-        for path in () if now.is_running or now.is_starting else directory.glob("server-*/pid"):
-            if running := pidfile.held_by(path):
-                raise ServiceError(f"the server is already running, but not as this service: {running}; stop it first")
+        if not (now.is_running or now.is_starting):
+            for path in directory.glob("server-*/pid"):
+                if running := pidfile.held_by(path):
+                    raise ServiceError(
+                        f"the server is already running, but not as this service: {running}; stop it first"
+                    )
         return cls(unit, tuple(parent for parent in directory.parents if not parent.exists()))
 
     def install(self) -> bool:
@@ -107,7 +112,8 @@ def stopped(invocation: str, name: str = NAME) -> ServiceFailedError:
 
 def start() -> None:
     """Begin to start the service, unless it runs. `state` has the outcome from then on."""
-    if (now := state()).is_running or now.is_starting:
+    now = state()
+    if now.is_running or now.is_starting:
         return
     stop(NAME)
     run("systemctl", "start", "--no-block", NAME)
@@ -134,7 +140,9 @@ def last_words(invocation: str, name: str) -> str:
     for match in (*matches, f"--unit={name}"):
         lines = run("journalctl", "--quiet", "--all", "--output=cat", "--lines=20", match).splitlines()
         if lines:
-            return lines[-1] if match.startswith(("_", "-")) else next((it for it in lines if ": " in it), lines[-1])
+            if match.startswith("INVOCATION_ID="):  # Among systemd's own lines, prefer the one that gives a cause.
+                return next((line for line in lines if ": " in line), lines[-1])
+            return lines[-1]
     return "the journal doesn't say why"
 
 
