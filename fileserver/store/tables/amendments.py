@@ -37,4 +37,7 @@ class Amendments:
     def since(self, count: int) -> list[Amendment] | None:
         """Return the amendments after the first ``count``; None if some are forgotten."""
         missing = self.count - count
-        return [*islice(reversed(self._latest), missing)][::-1] if missing <= len(self._latest) else None
+        if missing > len(self._latest):
+            return None
+        newest_first = list(islice(reversed(self._latest), missing))
+        return newest_first[::-1]

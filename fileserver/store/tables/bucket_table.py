@@ -41,7 +41,8 @@ class BucketTable:
     def replace(self, bucket: Name, encoded: bytes, if_checksum: int) -> None:
         """Replace the settings of a bucket. Raises Refused."""
         try:
-            new, old = BucketSettings.parse(encoded), self.settings_of(bucket)
+            new = BucketSettings.parse(encoded)
+            old = self.settings_of(bucket)
         except ValueError as error:
             raise Refused(Invalid(Reason.BAD_BUCKET_SETTINGS)) from error
         if not new.belong_to(bucket):

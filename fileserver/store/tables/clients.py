@@ -88,7 +88,8 @@ class ClientView:
         """Stop keeping what changes. Can be called repeatedly."""
         if self in self._open:
             self._open.remove(self)
-        self._blocks, self.saved = [], {}
+        self._blocks = []
+        self.saved = {}
 
 
 @attrs.define(eq=False, repr=False)
@@ -111,7 +112,9 @@ class ClientTable:
             return None if number == 1 else OutcomeUnknown(Reason.CLIENT_UNKNOWN)
         if number > last_number:
             return None
-        return result if number == last_number else Invalid(Reason.NUMBER_PASSED, (last_number,))
+        if number == last_number:
+            return result
+        return Invalid(Reason.NUMBER_PASSED, (last_number,))
 
     def record(self, client: bytes, number: int, result: Result, clock_us: int) -> None:
         """Remember the result of a change that `known_result` has let pass."""
@@ -135,9 +138,10 @@ class ClientTable:
         for client, number, version, last in zip(clients, numbers, versions, known, strict=True):
             if number:
                 before = changes.get(client, last)
+                last_number, _, made_at_us = before
                 if before is _UNKNOWN and number == 1:
                     new.append(client)
-                elif before is _UNKNOWN or number <= before[0] or before[2] <= oldest_us:
+                elif before is _UNKNOWN or number <= last_number or made_at_us <= oldest_us:
                     return False
                 changes[client] = (number, version, clock_us)
         if self._views:
@@ -155,7 +159,8 @@ class ClientTable:
         for _ in range(min(2, queue.length)):
             client = queue.pop()
             shard = self._last.shards[hash(client) % SHARDS]
-            if shard[client][2] + REMEMBERED_US <= clock_us:
+            _, _, made_at_us = shard[client]
+            if made_at_us + REMEMBERED_US <= clock_us:
                 self._save(client)
                 del shard[client]
             else:
@@ -164,7 +169,8 @@ class ClientTable:
     def estimate_remembered(self, clock_us: int) -> int:
         """Estimate how many clients aren't forgotten, from one client of each block."""
         oldest_us = clock_us - REMEMBERED_US
-        return sum(len(block) for block in self._queue.blocks() if self._last[block[-1]][2] > oldest_us)
+        samples = ((len(block), self._last[block[-1]]) for block in self._queue.blocks())
+        return sum(count for count, (_, _, made_at_us) in samples if made_at_us > oldest_us)
 
     # Snapshots
 
@@ -175,7 +181,7 @@ class ClientTable:
         return view
 
     def _save(self, client: bytes) -> None:
-        """Let the views keep a client that is about to change."""
+        """Copy the client's entry into each open view before it changes."""
         for view in self._views:
             view.saved.setdefault(client, self._last[client])
 

@@ -63,15 +63,21 @@ class DateTable:
             doubted_from_us = max((self.doubtful_since_us or previous_us) - _DOUBTED_US, 0)
             self.leaps.append(Leap(clock_us, proposed_us, proposed_us - expected_us, previous_us, doubted_from_us))
         date_us = previous_us if self.date_us and previous_us > proposed_us else proposed_us
-        self.clock_us, self.date_us = clock_us, proposed_us
-        self.doubtful_since_us = (self.doubtful_since_us or date_us) if is_doubtful else 0
+        self.clock_us = clock_us
+        self.date_us = proposed_us
+        if not is_doubtful:
+            self.doubtful_since_us = 0
+        elif not self.doubtful_since_us:
+            self.doubtful_since_us = date_us
         return date_us
 
     def passed_us(self, clock_us: int) -> int:
         """Return a date that has passed even if the recent leaps are mistakes; 0 if none is known."""
+        if not self.date_us:
+            return 0
         recent = (leap for leap in self.leaps if clock_us < leap.clock_us + PROBATION_US)
         offsets = [self.date_us - self.clock_us, *(leap.date_us - leap.size_us - leap.clock_us for leap in recent)]
-        return self.date_us and clock_us + min(offsets)
+        return clock_us + min(offsets)
 
     def at_latest_us(self, date_us: int) -> int:
         """Return when a change with this date was made if the clocks were behind before each leap."""
@@ -82,8 +88,9 @@ class DateTable:
 
     def numbers(self) -> tuple[int, ...]:
         """Return the table for a snapshot; nothing before cluster version 4."""
-        head = self.clock_us, self.date_us, self.doubtful_since_us
-        return (*head, *chain.from_iterable(self.leaps)) if self.date_us else ()
+        if not self.date_us:
+            return ()
+        return self.clock_us, self.date_us, self.doubtful_since_us, *chain.from_iterable(self.leaps)
 
     @classmethod
     def from_numbers(cls, numbers: Sequence[int]) -> DateTable:

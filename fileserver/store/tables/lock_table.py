@@ -131,22 +131,28 @@ class LockTable:
         self._count(lease, -1)
         user = self.leases.pop(lease).user
         del self._identities[lease]
+        assert self.leases or self.digest == self._spans == 0, "the last lease leaves nothing behind"
         if not self._leases_of[user]:
             del self._leases_of[user], self._spans_of[user]
 
     def remove_dead(self, clock_us: int) -> None:
         """Remove some of the leases that have expired."""
         removed = 0
-        while removed < REMOVED_AT_ONCE and self._deadlines and self._deadlines[0][0] <= clock_us:
-            lease = self._deadlines[0][1]
+        while removed < REMOVED_AT_ONCE and self._deadlines:
+            deadline_us, lease = self._deadlines[0]
+            if deadline_us > clock_us:
+                break
             removed += 1 + len(self._identities[lease])
             self.remove_lease(lease)
 
     def put_claim(self, identity: int, lease: bytes, new: Held | None) -> None:
         """Add, replace or remove the claim of a lease, which must exist."""
-        claims, digests = self.claims.setdefault(identity, {}), self._identities[lease]
+        claims = self.claims.setdefault(identity, {})
+        digests = self._identities[lease]
         old = claims.pop(lease, None)
-        growth = (len(new.spans) if new else 0) - (len(old.spans) if old else 0)
+        old_spans = len(old.spans) if old else 0
+        new_spans = len(new.spans) if new else 0
+        growth = new_spans - old_spans
         self._spans += growth
         self._spans_of[self.leases[lease].user] += growth
         self.digest -= digests.pop(identity, 0)
@@ -162,4 +168,7 @@ class LockTable:
         user, deadline_us, version = self.leases[lease]
         self._leases_of[user] += sign
         self.digest += sign * (crc32(b"%b %b %d" % (lease, user, deadline_us)) + version)
-        (self._deadlines.add if sign > 0 else self._deadlines.remove)((deadline_us, lease))
+        if sign > 0:
+            self._deadlines.add((deadline_us, lease))
+        else:
+            self._deadlines.remove((deadline_us, lease))

@@ -37,7 +37,8 @@ def unused_growth_of(change: UploadChange, quotas: QuotaTable) -> list[tuple[Nam
         return []
     if old and new and new.revision > old.revision:  # Going through all parts for each new one would be quadratic.
         number = max(new.parts, key=new.parts.__getitem__)  # Parts compare by their revisions.
-        pieces = [piece for it in (old, new) if number in it.parts for piece in pieces_of(it.parts[number].content)]
+        parts = [upload.parts[number] for upload in (old, new) if number in upload.parts]
+        pieces = [piece for part in parts for piece in pieces_of(part.content)]
         if not any(type(piece) is Extent and len(piece) < piece.blob.id.size for piece in pieces):
             return []
     return [
@@ -96,12 +97,16 @@ class MultipartTable:
     def _scan(self, prefix: Name, after: tuple[bytes, ...]) -> Iterator[MultipartUpload]:
         path = path_of(stem_of(prefix))
         for key in self._uploads.irange(max(after, (path,)), (path + AFTER_ALL_PATHS,), inclusive=(False, False)):
-            if (upload := self._uploads[key]).name.startswith(prefix):
+            upload = self._uploads[key]
+            if upload.name.startswith(prefix):
                 yield upload
 
     def first_due(self, clock_us: int) -> MultipartUpload | None:
         """Return the upload that expires first, if it does so at ``clock_us`` or earlier."""
-        return self.get(*self.deadlines[0][1:]) if self.deadlines and self.deadlines[0][0] <= clock_us else None
+        if not self.deadlines:
+            return None
+        deadline_us, name, upload_id = self.deadlines[0]
+        return self.get(name, upload_id) if deadline_us <= clock_us else None
 
     def apply(self, change: UploadChange) -> None:
         """Add, replace or remove an upload."""
@@ -110,6 +115,7 @@ class MultipartTable:
             del self._uploads[_key(old)]
             self.deadlines.remove((old.deadline_us, old.name, old.id))
             self._count(old, -1)
+            assert self._uploads or self.entries == self.content_bytes == 0, "the last upload leaves nothing behind"
         if new is not None:
             self._uploads[_key(new)] = new
             self.deadlines.add((new.deadline_us, new.name, new.id))

@@ -76,10 +76,11 @@ class Purges:
     def defer(self, clock_us: int) -> None:
         """Let the next purge wait for a shared erasure."""
         if clock_us >= self._due_us:
-            self._due_count, self._due_us = self.count, clock_us + DEFERRED_US
+            self._due_count = self.count
+            self._due_us = clock_us + DEFERRED_US
 
     def hasten(self) -> None:
-        """Let no purge wait any longer."""
+        """Make all deferred purges due now."""
         self._due_us = 0
 
     def due_count(self, clock_us: int) -> int:
@@ -97,12 +98,15 @@ class Purges:
 
     def step(self, history: History) -> None:
         """Drop some of what is `pending`. The history must not change otherwise until all of that is dropped."""
-        self._work = self._work or chain.from_iterable(_drop(each, history) for each in self.pending)
+        if self._work is None:
+            self._work = chain.from_iterable(_drop(each, history) for each in self.pending)
         spent = 0
         for cost in self._work:
-            if (spent := spent + cost) >= STEP_COST:
+            spent += cost
+            if spent >= STEP_COST:
                 return
-        self.pending, self._work = [], None
+        self.pending = []
+        self._work = None
 
     def finish(self, history: History) -> None:
         """Take all remaining steps."""
@@ -112,19 +116,25 @@ class Purges:
 
 def _drop(purged: Purged, history: History) -> Iterator[int]:
     """Drop versions from a history, newest first, and yield the cost of each part of that work."""
-    searched, seen, first = purged.searched, set[Name](), history.first_with_content
+    searched = purged.searched
+    seen = set[Name]()
+    first = history.first_with_content
     if purged.versions is not None:
         for change in history.changes_replacing(purged.name, searched[-1], purged.replacing):
             history.drop_replaced(change, purged.now)
             if purged.replacing != ALL_VERSIONS:  # A transaction replaces a version only once.
                 break
         yield _DROP_COST + min(len(purged.replacing), history.next_version - first) // _SEARCHED_PER_COST
-    wanted, end = name_range(purged.name, is_prefix=purged.is_prefix), min(searched.stop, history.next_version)
+    wanted = name_range(purged.name, is_prefix=purged.is_prefix)
+    end = min(searched.stop, history.next_version)
     for start, found in history.find(wanted, range(max(searched.start, first), end), reverse=True):
         yield 1 + min(end - start, CHUNK_CHANGES) // _NAMES_PER_COST
-        last_changes = dict(zip(found.values(), found, strict=True)) if purged.versions is None else {}
-        current = {change for name, change in last_changes.items() if name not in seen}  # The current versions.
-        seen.update(last_changes)
+        current: set[int] = set()
+        if purged.versions is None:
+            # The search runs backwards, so the first chunk with a name contains its current version, which stays.
+            last_changes = dict(zip(found.values(), found, strict=True))
+            current = {change for name, change in last_changes.items() if name not in seen}
+            seen.update(last_changes)
         changes = reversed(found)
         while some := [*islice(changes, _DROPPED_AT_ONCE)]:
             history.drop(some, current, searched, purged.now)

@@ -49,6 +49,7 @@ class QuotaTable:
             self.prefixes.remove(prefix)
             self.digest -= _fingerprint(quota)
             self._lengths -= Counter([len(prefix)])
+            assert self.by_prefix or not self._lengths, "the last quota leaves nothing behind"
 
     def limits_text(self) -> str:
         """Return the limits as they enter the state hash before cluster version 4. Every status needs them."""
@@ -70,7 +71,9 @@ class QuotaTable:
 
     def add_unused(self, name: Name, size: int) -> None:
         """Count a change in the unused bytes of a file or an upload."""
-        for quota in self.applying_to(name) if size and self.counts_unused else ():
+        if not size or not self.counts_unused:
+            return
+        for quota in self.applying_to(name):
             quota.unused_bytes += size
 
     def exceeded_by(self, growth: Iterable[Growth]) -> list[Name]:
@@ -78,7 +81,8 @@ class QuotaTable:
         added: dict[Name, tuple[int, int]] = {}
         for name, size, files in growth:
             for length in self._lengths:
-                if length <= len(name) and (prefix := name[:length]) in self.by_prefix:
+                prefix = name[:length]
+                if length <= len(name) and prefix in self.by_prefix:
                     added_bytes, added_files = added.get(prefix, (0, 0))
                     added[prefix] = added_bytes + size, added_files + files
         return [prefix for prefix, amounts in added.items() if self.by_prefix[prefix].is_exceeded_by(*amounts)]

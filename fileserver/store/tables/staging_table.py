@@ -89,17 +89,23 @@ class StagingTable:
     def reserve(self, session: int, staging: int, name: Name, size: int) -> list[BlobId]:
         """Set a reservation. With the first, a staging's blobs count as promised: return them. Raises KeyError."""
         key = session, staging
-        ids = [] if key in self.reservations else [each.blob.id for each in extents_of(tuple(self._pieces[key]))]
-        self.promised.update(ids)
+        ids = []
+        if key not in self.reservations:
+            ids = [extent.blob.id for extent in extents_of(tuple(self._pieces[key]))]
+            self.promised.update(ids)
         self.reservations.setdefault(key, {})[name] = size
         return ids
 
     def seal(self, session: int, staging: int, size: int, sealer: Sealer) -> None:
         """Turn the last ``size`` bytes of a staging into blobs, if it ends with that many loose bytes."""
         pieces = self._pieces.get((session, staging), [])
-        start, extra_bytes = len(pieces), -size
+        start = len(pieces)
+        extra_bytes = -size
         ending: list[bytes] = []
-        while extra_bytes < 0 and start and isinstance(piece := pieces[start - 1], bytes):
+        while extra_bytes < 0 and start:
+            piece = pieces[start - 1]
+            if not isinstance(piece, bytes):
+                break
             ending.append(piece)
             start -= 1
             extra_bytes += len(piece)

@@ -58,7 +58,7 @@ def _is_admin(user: User) -> bool:
 
 
 def _next_invites_us(user: User, date_us: int) -> int:
-    """Return a value that ends the user's join tokens, even if the date stands still."""
+    """Return a value that revokes the user's join tokens, even if the date stands still."""
     return max(date_us, user.invites_since_us + 1)
 
 
@@ -89,7 +89,8 @@ class UserTable:
         if not self.by_name:
             return ALL_RIGHTS
         author = author or ANONYMOUS
-        name, credential = author.name, author.credential
+        name = author.name
+        credential = author.credential
         if credential == BY_SERVER:
             return ALL_RIGHTS
         user = self.by_name.get(name) if credential else None
@@ -106,7 +107,8 @@ class UserTable:
         """Yield each credential that may do everything, with the `User.invites_since_us` that applies to it."""
         yield Author(OPERATOR, BY_SERVER), 0
         if self.rights(None).has_all:
-            yield ANONYMOUS, self.by_name[ANYONE].invites_since_us if self.by_name else self.last_credential
+            since_us = self.by_name[ANYONE].invites_since_us if self.by_name else self.last_credential
+            yield ANONYMOUS, since_us
         for user in map(self.by_name.__getitem__, self._admins):
             for credential in filter(None, (BY_CERTIFICATE, *user.credentials)):
                 yield Author(user.name, credential), user.invites_since_us
@@ -134,8 +136,11 @@ class UserTable:
             raise Refused(Invalid(Reason.BAD_USER))
         if (old is not None) != exists:
             # A client that may not list the users mustn't learn which ones exist.
-            raise Refused(Invalid(Reason.NO_USER if exists else Reason.USER_EXISTS) if rights.admin else DENIED)
-        old = old or User(name, 0, b"", (), 0 if name == ANYONE else own_limit or 0)
+            reason = Reason.NO_USER if exists else Reason.USER_EXISTS
+            raise Refused(Invalid(reason) if rights.admin else DENIED)
+        if old is None:
+            inherited_limit = 0 if name == ANYONE or own_limit is None else own_limit
+            old = User(name, 0, b"", (), inherited_limit)
         permissions = old.permissions if settings.permissions is None else settings.permissions
         if not rights.cover(permissions) or (exists and not rights.cover(old.permissions)):
             raise Refused(DENIED)
@@ -149,9 +154,8 @@ class UserTable:
         kept = tuple(each for each in old.old_secrets if each.is_key or settings.token is None)
         user = User(name, credential, token, permissions, limit, old.key_credential, old.key, kept, old.dates)
         is_promoted = date_us and (ADMIN, _EVERYTHING) not in old.permissions and (ADMIN, _EVERYTHING) in permissions
-        user = attrs.evolve(
-            user, invites_since_us=_next_invites_us(old, date_us) if is_promoted else old.invites_since_us
-        )
+        since_us = _next_invites_us(old, date_us) if is_promoted else old.invites_since_us
+        user = attrs.evolve(user, invites_since_us=since_us)
         if not self._has_admin_with(name, user):
             raise Refused(Invalid(Reason.NO_ADMIN))
         if not self.by_name:
@@ -166,11 +170,12 @@ class UserTable:
             raise Refused(Invalid(Reason.BAD_KEY))
         if old.key and not replaces:
             return
-        self.last_credential += bool(key)
+        credential = 0
+        if key:
+            self.last_credential += 1
+            credential = self.last_credential
         kept = tuple(each for each in old.old_secrets if not each.is_key)
-        self._put(
-            attrs.evolve(old, key_credential=self.last_credential if key else 0, key=key, old_secrets=kept), date_us
-        )
+        self._put(attrs.evolve(old, key_credential=credential, key=key, old_secrets=kept), date_us)
 
     def replace_secret(
         self, rights: Rights, name: Name, secret: bytes, deadline_us: int, date_us: int, *, is_key: bool
@@ -180,18 +185,22 @@ class UserTable:
         A secret that works already keeps its credential, so that repeating this signs nobody out.
         """
         user = self._to_change(rights, name)
-        if name == ANYONE or not (_is_key if is_key else _is_hashed_token)(secret):
+        is_well_formed = _is_key(secret) if is_key else _is_hashed_token(secret)
+        if name == ANYONE or not is_well_formed:
             raise Refused(Invalid(Reason.BAD_KEY if is_key else Reason.BAD_USER))
-        credential, present = (user.key_credential, user.key) if is_key else (user.credential, user.token)
+        credential = user.key_credential if is_key else user.credential
+        current = user.key if is_key else user.token
         working = [each for each in user.old_secrets if each.is_key == is_key]
-        working += [OldSecret(is_key, credential, deadline_us, present)] if present else []
+        if current:
+            working.append(OldSecret(is_key, credential, deadline_us, current))
         credential = next((each.credential for each in working if each.secret == secret), self.last_credential + 1)
         kept = [
             attrs.evolve(each, deadline_us=min(each.deadline_us, deadline_us))
             for each in working
             if deadline_us and each.secret != secret and len(each.secret) <= OLD_SECRET_BYTES_MAX
         ]
-        old_secrets = *(each for each in user.old_secrets if each.is_key != is_key), *kept[-OLD_SECRETS_MAX:]
+        of_other_kind = [each for each in user.old_secrets if each.is_key != is_key]
+        old_secrets = (*of_other_kind, *kept[-OLD_SECRETS_MAX:])
         self.last_credential = max(self.last_credential, credential)
         if is_key:
             self._put(attrs.evolve(user, key_credential=credential, key=secret, old_secrets=old_secrets), date_us)
@@ -199,7 +208,7 @@ class UserTable:
             self._put(attrs.evolve(user, credential=credential, token=secret, old_secrets=old_secrets), date_us)
 
     def revoke(self, rights: Rights, name: Name, date_us: int) -> None:
-        """End a user's key, old secrets and join tokens."""
+        """Revoke a user's key, old secrets and join tokens."""
         user = self._to_change(rights, name)
         since_us = _next_invites_us(user, date_us)
         self._put(attrs.evolve(user, key_credential=0, key=b"", old_secrets=(), invites_since_us=since_us))
@@ -210,11 +219,12 @@ class UserTable:
             self._put(attrs.evolve(user, dates=dict(zip(user.credentials, dates, strict=False))))
 
     def expire(self, clock_us: int) -> None:
-        """End the old secrets that are due."""
+        """Remove the old secrets that have expired."""
         deadlines = [(each.deadline_us, name) for name, user in self.by_name.items() for each in user.old_secrets]
         for name in {name for deadline_us, name in deadlines if deadline_us <= clock_us}:
             user = self.by_name[name]
-            self._put(attrs.evolve(user, old_secrets=tuple(it for it in user.old_secrets if it.deadline_us > clock_us)))
+            remaining = tuple(secret for secret in user.old_secrets if secret.deadline_us > clock_us)
+            self._put(attrs.evolve(user, old_secrets=remaining))
         self.next_deadline_us = min(
             (deadline_us for deadline_us, _ in deadlines if deadline_us > clock_us), default=None
         )
@@ -224,7 +234,11 @@ class UserTable:
         if not name:
             if not rights.has_all:
                 raise Refused(DENIED)
-            self.by_name, self.names, self._admins, self.digest, self.size_bytes = {}, SortedList(), {}, 0, 0
+            self.by_name = {}
+            self.names = SortedList()
+            self._admins = {}
+            self.digest = 0
+            self.size_bytes = 0
             self._rights.clear()
             return
         self._to_change(rights, name)
@@ -251,9 +265,13 @@ class UserTable:
             new._restore_old_secrets(name, old_secrets, clock_us)
         if not new._has_admin_with(b"", None):
             raise Refused(Invalid(Reason.NO_ADMIN))
-        self.by_name, self.names, self.last_credential = new.by_name, new.names, new.last_credential
+        self.by_name = new.by_name
+        self.names = new.names
+        self.last_credential = new.last_credential
         self.digest = new.digest
-        self.next_deadline_us, self.size_bytes, self._admins = new.next_deadline_us, new.size_bytes, new._admins
+        self.next_deadline_us = new.next_deadline_us
+        self.size_bytes = new.size_bytes
+        self._admins = new._admins
         self._rights.clear()
 
     def _restore_old_secrets(self, name: Name, saved: Sequence[OldSecret], clock_us: int) -> None:
@@ -283,11 +301,14 @@ class UserTable:
         known = old.credentials if old else ()
         dates = {each: user.dates.get(each, 0 if each in known else date_us) for each in user.credentials if each}
         user = attrs.evolve(user, dates={credential: set_us for credential, set_us in dates.items() if set_us})
-        self.digest += user.fingerprint - (0 if old is None else old.fingerprint)
-        self.size_bytes += user.size_bytes - (0 if old is None else old.size_bytes)
+        self.digest += user.fingerprint
+        self.size_bytes += user.size_bytes
         self.by_name[user.name] = user
         if old is None:
             self.names.add(user.name)
+        else:
+            self.digest -= old.fingerprint
+            self.size_bytes -= old.size_bytes
         self._forget(user.name)
         if _is_admin(user):
             self._admins[user.name] = None
@@ -311,5 +332,6 @@ class UserTable:
         """Add a user from a snapshot. ``others`` are the fields of `User` from the key's on. Raises ValueError."""
         settings = Settings.parse(text)
         limit = settings.requests_per_second or 0
-        token, permissions = settings.token or b"", settings.permissions or ()
+        token = settings.token or b""
+        permissions = settings.permissions or ()
         self._put(User(name, credential, token, permissions, limit, *others))

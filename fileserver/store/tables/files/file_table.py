@@ -77,7 +77,8 @@ def checksums_of(keys: Sequence[str], columns: Sequence[Sequence[str]], files: i
 
     A column with a single value applies to all files.
     """
-    common, varying = len(keys), []
+    common = len(keys)
+    varying = []
     for key, values in zip(keys, columns, strict=True):
         checksums = map(crc32, map(str.encode, values), repeat(crc32(f"{key}\0".encode())))
         if len(values) == 1:
@@ -158,8 +159,13 @@ class FileTable:
 
     def name_of(self, identity: int, *guesses: Name) -> Name | None:
         """Return the name of the file with an identity, if that has been renamed or edited, or is among the guesses."""
-        found = (name for name in guesses if (file := self.get(name)) and file.identity == identity)
-        return self._by_identity.get(identity) or next(found, None)
+        if indexed := self._by_identity.get(identity):
+            return indexed
+        for name in guesses:
+            file = self.get(name)
+            if file is not None and file.identity == identity:
+                return name
+        return None
 
     def view(self, prefixes: tuple[Name, ...], start: Name) -> StoreView:
         """Open a view of the files whose names start with one of the prefixes, from the name ``start`` on."""
@@ -219,16 +225,16 @@ class FileTable:
             self.may_expire = bool(deadline_us or self.deadlines)
             self.digest += fingerprint(0, deadline_us - old_deadline_us)
         if self.quotas.by_prefix:
-            self.quotas.add(name, size - old_size, bool(version) - bool(old_version))
+            added_files = bool(version) - bool(old_version)  # `NO_FILE` has the version 0.
+            self.quotas.add(name, size - old_size, added_files)
         self.content_bytes += size - old_size
         if size > PIECE_BYTES or old_size > PIECE_BYTES:
             self.large_bytes += _if_large(size) - _if_large(old_size)
         if type(content) is tuple or type(old_content) is tuple:
-            self.rope_bytes += _memory_if_rope(content) - _memory_if_rope(old_content)
+            self._count_rope(old_content, old_size, -1)
+            self._count_rope(content, size, 1)
             if name in self.layouts and type(content) is bytes:
                 self.set_layout(name, None)
-            self._small_rope_bytes += size if type(content) is tuple and size <= PIECE_BYTES else 0
-            self._small_rope_bytes -= old_size if type(old_content) is tuple and old_size <= PIECE_BYTES else 0
             self.sealable.note(name, content)
         elif size != old_size and (size > LOOSE_BYTES_MAX or old_size > LOOSE_BYTES_MAX):
             self.sealable.note(name, content)
@@ -241,16 +247,27 @@ class FileTable:
             self._replace_origin(name, old_origin, origin)
         files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
 
+    def _count_rope(self, content: Content, size: int, sign: int) -> None:
+        """Add content to the totals of ropes (1), or take it out (-1), if it is a rope."""
+        if type(content) is tuple:
+            self.rope_bytes += sign * memory_of(content)
+            if size <= PIECE_BYTES:
+                self._small_rope_bytes += sign * size
+
     def set_layout(self, name: Name, layout: Layout | None) -> None:
         """Note the layout of a file's new content; None if it wastes nothing. Short content resets it by itself."""
         if (old := self.layouts.pop(name, None)) is not None:
             self.rope_bytes -= old.enclosed_bytes
-        unused_bytes, enclosed_bytes = (0, 0) if layout is None else (layout.unused_bytes, layout.enclosed_bytes)
+        unused_bytes = enclosed_bytes = 0
+        if layout is not None:
+            unused_bytes = layout.unused_bytes
+            enclosed_bytes = layout.enclosed_bytes
         self.quotas.add_unused(name, unused_bytes - self.unused.pop(name, 0))
         if unused_bytes:
             self.unused[name] = unused_bytes
         if layout is not None and (unused_bytes or enclosed_bytes or layout.extra_pieces > _FEW_PIECES):
-            self.layouts[name], self.reshaped[name] = layout, None
+            self.layouts[name] = layout
+            self.reshaped[name] = None
             self.rope_bytes += enclosed_bytes
         else:
             self.reshaped.pop(name, None)
@@ -260,19 +277,26 @@ class FileTable:
     def slice(self, name: Name, content: Content, start: int, end: int) -> Content:
         """Return some bytes of any version of a file, without searching all pieces of a patched current one."""
         layout = self.layouts.get(name)
-        return layout.slice(start, end) if layout and layout.content is content else slice_of(content, start, end)
+        if layout is not None and layout.content is content:
+            return layout.slice(start, end)
+        return slice_of(content, start, end)
 
     def _replace_origin(self, name: Name, old: PackedOrigin, new: PackedOrigin) -> None:
-        """Update the digest, and the index of identities, with which origins begin."""
+        """Update the digest and the identity index. The identity is the first field of a packed origin."""
         if old and self._by_identity.get(old[0]) == name:  # A rename has added the new name already.
             del self._by_identity[old[0]]
         if new and new[0]:
             self._by_identity[new[0]] = name
-        self.digest += (crc32(name) + 1) * (_total_of(fold_origin((), new)) - _total_of(fold_origin((), old))) << 160
+        growth = _total_of(fold_origin((), new)) - _total_of(fold_origin((), old))
+        self.digest += (crc32(name) + 1) * growth << 160
 
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
         """Update the digest, and return the new attributes in the form to store."""
-        old_total = self._totals.pop(name) if len(old) > FEW_ATTRIBUTES else _total_of(old) if old else 0
+        old_total = 0
+        if len(old) > FEW_ATTRIBUTES:
+            old_total = self._totals.pop(name)
+        elif old:
+            old_total = _total_of(old)
         total = _total_of(new) if new else 0
         self.digest += (crc32(name) + 1) * (total - old_total) << 160
         if len(new) <= FEW_ATTRIBUTES:
@@ -293,9 +317,12 @@ class FileTable:
 
         The files get the versions after ``version``. ``deadlines`` and ``attributes`` may be empty if none has any.
         """
-        is_plain, place = not (deadlines or attributes or self.views), -1
+        is_plain = not (deadlines or attributes or self.views)
+        place = -1
         count = len(names)
-        old_versions, old_sizes, old_dates = [0] * count, [0] * count, [0] * count
+        old_versions = [0] * count
+        old_sizes = [0] * count
+        old_dates = [0] * count
         all_old_attributes: list[Attributes] = [()] * count
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
         for files in self.files.shards_of(names):
@@ -319,11 +346,13 @@ class FileTable:
                     if self.quotas.by_prefix:
                         self.quotas.add(name, size - old_size, 0)
             else:
-                deadline_us, own = deadlines[place] if deadlines else 0, attributes[place] if attributes else ()
+                deadline_us = deadlines[place] if deadlines else 0
+                own = attributes[place] if attributes else ()
                 self.put(name, (version, deadline_us, size, content, own, modified_us, ()))
                 all_old_attributes[place] = old_attributes
                 self.digest -= version - old_version  # All versions are added below.
-        self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
+        sum_of_new_versions = count * (2 * version - count + 1) // 2
+        self.digest += sum_of_new_versions - sum(old_versions)
         return old_versions, old_sizes, old_contents, old_dates, all_old_attributes
 
     def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
@@ -341,6 +370,7 @@ class FileTable:
         del self.files[name]
         self.names.remove(name)
         self.by_path.remove(name)
+        assert 0 <= self.large_bytes <= self.content_bytes, "the totals are sums of sizes"
         for view in self.views:
             view.name_removed(name)
 
@@ -349,14 +379,20 @@ class FileTable:
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> Work[None]:
         """Replace the limits for a prefix; without any, remove the quota."""
         self.quotas.discard(prefix)
-        if bytes_max or files_max:
-            used_bytes, names = (0, self.names_with(prefix)) if prefix else (self.content_bytes, iter(()))
+        if not bytes_max and not files_max:
+            return
+        if prefix:
+            used_bytes = 0
+            names = self.names_with(prefix)
             while some := [*islice(names, _SUMMED_AT_ONCE)]:
                 used_bytes += sum(map(size_in, self.files.get_all(some, NO_FILE)))
                 yield
-            unused = (size for name, size in self.unused.items() if name.startswith(prefix))
-            extra_bytes = sum(unused) if self.quotas.counts_unused else 0
-            self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix), extra_bytes))
+        else:
+            used_bytes = self.content_bytes
+        unused_bytes = 0
+        if self.quotas.counts_unused:
+            unused_bytes = sum(size for name, size in self.unused.items() if name.startswith(prefix))
+        self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix), unused_bytes))
 
     def limits(self) -> list[tuple[Name, int, int]]:
         """Return the arguments of `set_quota` for each quota."""
@@ -364,7 +400,8 @@ class FileTable:
 
     def has_room(self, names: Sequence[Name], sizes: Sequence[int]) -> bool:
         """Return whether the quotas would allow these files even if all of them were new."""
-        quotas, total = self.quotas.by_prefix.values(), sum(sizes)
+        quotas = self.quotas.by_prefix.values()
+        total = sum(sizes)
         if len(quotas) <= len(names) and not any(quota.is_exceeded_by(total, len(names)) for quota in quotas):
             return True  # This is faster than looking at the names.
         return not self.quotas.exceeded_by(zip(names, sizes, repeat(1)))
@@ -428,7 +465,8 @@ class FileTable:
             self.rope_bytes += sum(memory_of(content) for content in contents if type(content) is tuple)
         if max(sizes) > LOOSE_BYTES_MAX or tuple in map(type, contents):
             for name, size, content in zip(names, sizes, contents, strict=True):
-                self._small_rope_bytes += size if type(content) is tuple and size <= PIECE_BYTES else 0
+                if type(content) is tuple and size <= PIECE_BYTES:
+                    self._small_rope_bytes += size
                 if type(content) is bytes and size > LOOSE_BYTES_MAX:  # Plain ropes have nothing to seal.
                     self.sealable.note(name, content)
         self.digest += fingerprint(sum(versions), sum(deadlines))

@@ -68,7 +68,9 @@ class PathIndex:
         """Drop the leaves if they aren't needed."""
         self._count = len(self._names)
         if self._count <= WITHOUT_LEAVES_MAX and not any(self._has_escapes):
-            self._leaves, self._bounds, self._has_escapes = [], [], []
+            self._leaves = []
+            self._bounds = []
+            self._has_escapes = []
 
     def remove(self, name: Name) -> None:
         """Remove a name, which must be there."""
@@ -76,11 +78,17 @@ class PathIndex:
             self._count -= 1
             return
         number, place = self._locate(path_of(name))
+        # Several names can spell the same path, and they may continue in the next leaf.
         while self._leaves[number][place : place + 1] != [name]:
-            number, place = (number, place + 1) if place < len(self._leaves[number]) else (number + 1, 0)
+            place += 1
+            if place > len(self._leaves[number]):
+                number += 1
+                place = 0
         del self._leaves[number][place]
         if self._bounds and not self._leaves[number]:
-            del self._leaves[number], self._has_escapes[number], self._bounds[max(number - 1, 0)]
+            del self._leaves[number]
+            del self._has_escapes[number]
+            del self._bounds[max(number - 1, 0)]
 
     def between(self, start: bytes, end: bytes) -> Iterator[Name]:
         """Return the names with paths from ``start`` to before ``end``. The index must not change meanwhile."""
@@ -90,7 +98,9 @@ class PathIndex:
 
     def _make_leaves(self) -> None:
         names = iter(self._names)
-        self._leaves = [*iter(lambda: [*islice(names, LEAF_NAMES_MAX)], [])] or [[]]
+        self._leaves = [[*islice(names, LEAF_NAMES_MAX)]]
+        while leaf := [*islice(names, LEAF_NAMES_MAX)]:
+            self._leaves.append(leaf)
         self._bounds = [leaf[-1] for leaf in self._leaves[:-1]]
         self._has_escapes = [False] * len(self._leaves)
 

@@ -44,7 +44,7 @@ _NO_RECORDS: Final = ShardedDict[bytes, StoredFile]()
 
 
 def _memory_of(record: StoredFile) -> int:
-    """Return what a saved file takes. Its blobs only take room on disk."""
+    """Return the memory that a saved file takes. Its blobs only take disk space."""
     content = as_file(record).content
     return SAVED_FILE_BYTES + sum(len(piece) for piece in pieces_of(content) if isinstance(piece, bytes))
 
@@ -104,7 +104,8 @@ class StoreView:
         if self._saved:
             records = [self._saved.get(name, record) for name, record in zip(names, records, strict=True)]
         if limit_bytes is not None:
-            fitting = bisect_right(list(accumulate(map(size_in, records))), limit_bytes) or 1
+            running_bytes = list(accumulate(map(size_in, records)))
+            fitting = max(bisect_right(running_bytes, limit_bytes), 1)
             del names[fitting:], records[fitting:]
         self._cursor = names[-1]
         if self._saved:
@@ -161,11 +162,11 @@ class StoreView:
         found: list[bytes] = []
         for prefix in self._prefixes:
             first = max(prefix, self._start)
-            following: Iterator[bytes] = (
-                names.irange(minimum=first)
-                if cursor is None or cursor < first
-                else names.irange(minimum=cursor, inclusive=(False, True))
-            )
+            following: Iterator[bytes]
+            if cursor is None or cursor < first:
+                following = names.irange(minimum=first)
+            else:
+                following = names.irange(minimum=cursor, inclusive=(False, True))
             if prefix:
                 following = takewhile(methodcaller("startswith", prefix), following)
             found += islice(following, limit - len(found))
@@ -194,7 +195,8 @@ class PathView(StoreView):
         assert limit_bytes is None, "listings have no content"
         files = [] if self.closed else [*islice(self._files(), limit)]
         if files:
-            self._next_path = path_of(files[-1][0]) + b"\0"
+            last_name, _ = files[-1]
+            self._next_path = path_of(last_name) + b"\0"
             self._forget_passed()
         else:
             self.close()
@@ -208,12 +210,15 @@ class PathView(StoreView):
         entries: list[tuple[bytes, File]] = []
         files = iter(()) if self.closed else self._files()
         while len(entries) < limit and (entry := next(files, None)):
-            if end := entry[0].find(b"/", len(prefix)) + 1:
-                entry = entry[0][:end], FOLDER
-                self._next_path = path_of(entry[0])[:-1] + _AFTER_SLASH
-                files = self._files()
+            name, _ = entry
+            slash = name.find(b"/", len(prefix))
+            if slash >= 0:
+                folder = name[: slash + 1]
+                entry = folder, FOLDER
+                self._next_path = path_of(folder)[:-1] + _AFTER_SLASH
+                files = self._files()  # Seek past the files in the folder.
             else:
-                self._next_path = path_of(entry[0]) + b"\0"
+                self._next_path = path_of(name) + b"\0"
             entries.append(entry)
         if entries:
             self._forget_passed()
