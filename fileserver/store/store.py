@@ -67,7 +67,9 @@ from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.freeing import free_in_steps
-from fileserver.store.tables.history.history import TRIMMED_AT_ONCE, History
+from fileserver.store.tables.history import trimming
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.trimming import TRIMMED_AT_ONCE
 from fileserver.store.tables.imports import last_skipped_version
 from fileserver.store.tables.kept.version_table import FileChange
 from fileserver.store.tables.multipart_table import unused_growth_of
@@ -165,7 +167,7 @@ class Store(State):
         if not self.first_date_us:
             self.first_date_us = batch.date_us
         results = yield from execute_batch(self, session, batch, may_postpone=may_postpone)
-        while not self.history.trim(self.clock_us, slots_max=TRIMMED_AT_ONCE):
+        while not trimming.trim(self.history, self.clock_us, slots_max=TRIMMED_AT_ONCE):
             yield
         if self.purges.pending:
             self.purges.step(self.history)
@@ -191,8 +193,8 @@ class Store(State):
             secrets_us = self.users.next_deadline_us
             if secrets_us is not None and secrets_us <= clock_us:
                 self.users.expire(clock_us)
-            if self.history.next_trim_us() is not None:
-                self.history.trim(clock_us)
+            if trimming.next_trim_us(self.history) is not None:
+                trimming.trim(self.history, clock_us)
 
     def _extended(self, upload: MultipartUpload, clock_us: int) -> MultipartUpload | None:
         """Return an idle upload with a new deadline if a lifecycle rule ends it, since S3 has announced that date."""
@@ -221,9 +223,9 @@ class Store(State):
         due = self.table.count_due(clock_us) if self.table.may_expire else 0
         if not due:
             # Expiries have to come first, since they change what the history drops.
-            if self.history.next_trim_us() is None:
+            if trimming.next_trim_us(self.history) is None:
                 return True
-            return self.history.trim(clock_us, slots_max=TRIMMED_AT_ONCE)
+            return trimming.trim(self.history, clock_us, slots_max=TRIMMED_AT_ONCE)
         if due <= EXPIRED_AT_ONCE:
             return True
         self._summary_before_expiry = self._summary()
@@ -239,7 +241,7 @@ class Store(State):
             self.history.add_replaced(name, file)
             self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
         self.version += files
-        self.history.trim(self.clock_us)
+        trimming.trim(self.history, self.clock_us)
 
     def _keep_expiring(self, files: int) -> None:
         for version, (deadline_us, _, name) in enumerate(self.table.deadlines[:files], self.version + 1):
@@ -349,7 +351,7 @@ class Store(State):
     def next_deadline_us(self) -> int | None:
         """Return when something next expires or replaced content goes, on the cluster clock; None if never."""
         deadline_us = self.table.next_deadline_us()
-        trim_us = self.history.next_trim_us()
+        trim_us = trimming.next_trim_us(self.history)
         if self.multipart.entries:
             abandoned_us: int = self.multipart.deadlines[0][0]
             deadline_us = min(abandoned_us, deadline_us or abandoned_us)

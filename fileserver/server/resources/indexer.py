@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from fileserver.store.store import Store
+from fileserver.store.tables.history import search
 
 LOOK_US: Final = 1_000_000
 PAUSE_US: Final = 2_000
@@ -18,5 +19,5 @@ async def index_history(store: Store, sleep: Callable[[int], Awaitable[None]]) -
     while True:
         version = store.version
         await sleep(LOOK_US)
-        while store.version - version < BUSY_CHANGES and store.history.extend_index():
+        while store.version - version < BUSY_CHANGES and search.extend_index(store.history):
             await sleep(PAUSE_US)

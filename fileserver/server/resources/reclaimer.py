@@ -18,6 +18,7 @@ from fileserver.model.events import EventKind
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
+from fileserver.store.tables.history import erasing
 from fileserver.store.tables.history.history import GRACE_US
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say, Signal
@@ -109,7 +110,7 @@ class Reclaimer:
         small_bytes = 0
         while first_version > self._store.history.first_with_content and self._may_have_deleted(first_version - 1):
             first_version -= 1
-            small_bytes += self._store.history.deleted_bytes(first_version)
+            small_bytes += erasing.deleted_bytes(self._store.history, first_version)
             if first_version % _SEARCHED_AT_ONCE == 0:
                 await self._runtime.sleep(0)
         if small_bytes >= max(self._store.history.lineages.large_bytes, SMALL_BYTES_MIN):

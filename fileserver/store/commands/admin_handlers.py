@@ -17,7 +17,8 @@ from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.checkpoint import CheckpointState
-from fileserver.store.tables.history.history import TRIMMED_AT_ONCE
+from fileserver.store.tables.history import erasing, search, trimming
+from fileserver.store.tables.history.trimming import TRIMMED_AT_ONCE
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
 from fileserver.store.tables.kept.dump_view import DumpView
 
@@ -151,8 +152,8 @@ def import_file(command: commands.ImportFile, state: State) -> int:
             modified_us = command.modified_us or state.date_us
             file = File(command.version, deadline_us, size_of(content), content, attributes, modified_us, origin)
             state.table.put(command.name, file)
-            for expiry in state.history.changes_replacing(command.name, command.version):
-                state.history.drop_replaced(expiry, state.version)  # A purge finds only the last replacement.
+            for expiry in search.changes_replacing(state.history, command.name, command.version):
+                erasing.drop_replaced(state.history, expiry, state.version)  # A purge finds only the last replacement.
     else:
         require_version(file, command.version)
         if command.attributes:
@@ -200,7 +201,7 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
 
 def forget_content(command: commands.ForgetContent, state: State) -> Work[int]:
     """Drop replaced large content from the history."""
-    while not state.history.trim(state.clock_us, min(command.last_version, state.version), TRIMMED_AT_ONCE):
+    while not trimming.trim(state.history, state.clock_us, min(command.last_version, state.version), TRIMMED_AT_ONCE):
         yield
     return 0
 

@@ -17,6 +17,7 @@ from fileserver.store.commands.lock_handlers import check_lease, check_unlocked,
 from fileserver.store.commands.sealing import seal, unseal
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
+from fileserver.store.tables.history import erasing
 
 
 def handle(command: commands.Command, changes: Changes) -> int | File | Work[int]:  # noqa: C901, PLR0915 - many cases
@@ -152,7 +153,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.ConfirmMemory():
             changes.meter.confirm(command.total_bytes)
         case commands.ForgetDeleted():
-            changes.state_as(Role.ANYONE).history.forget_deleted(command.first_version, command.last_version)
+            erasing.forget_deleted(changes.state_as(Role.ANYONE).history, command.first_version, command.last_version)
         case commands.SetRule():
             kept_handlers.set_rule(command, changes)
         case commands.SetLifecycle():

@@ -24,6 +24,7 @@ from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
+from fileserver.store.tables.history import erasing
 from fileserver.store.tables.history.history import ALL_VERSIONS
 from fileserver.store.tables.kept.dump_view import UNBROKEN, is_charged_elsewhere, is_complete, row_from
 from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, PAST, TOMBSTONE, Row
@@ -145,7 +146,7 @@ def _remove_for_good(row: Row, state: State) -> None:
     # `until` is where a transaction begins, and the history may still have the later change that replaced the row.
     replaced_by = row.until + _TRANSACTION_VERSIONS_MAX if row.until else state.version
     for version in dict.fromkeys((row.id, row.version)):
-        state.history.purge(version, replaced_by)
+        erasing.hide(state.history, version, replaced_by)
 
 
 def _one_version(name: Name, version: int, row: Row | None, until: int, state: State) -> Purged:
@@ -254,7 +255,7 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         if previous is not None:
             kept.put(previous.ended(0, 0, 0))
     if file is not None:
-        state.history.purge(file.version, state.version)
+        erasing.hide(state.history, file.version, state.version)
     if start is not None and next(kept.rules.covering(name), None):
         kept.rules.add_gap(name, (*start, state.version, state.date_us))
 

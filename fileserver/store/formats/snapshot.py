@@ -41,6 +41,7 @@ from fileserver.store.formats.snapshot_chunks import FILE_OVERHEAD_BYTES, FORMAT
 from fileserver.store.state import State
 from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.date_table import DateTable
+from fileserver.store.tables.history import trimming
 from fileserver.store.tables.imports import Import
 from fileserver.store.tables.staging_table import StagedContent
 
@@ -296,7 +297,7 @@ class StoreRestore:
         if self._history is None:
             state.history.restart(state.version + 1)
         # Its limits may be lower than those of the server that made the snapshot.
-        state.history.trim(state.clock_us)
+        trimming.trim(state.history, state.clock_us)
         state.table.finish_loading()
         self._replace(state)
 

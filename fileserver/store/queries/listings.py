@@ -20,6 +20,7 @@ from fileserver.model.names import path_of, path_ranges
 from fileserver.model.queries import ListAllVersions
 from fileserver.store.queries.past import after_entry, folder_of
 from fileserver.store.state import State
+from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.kept.row import CURRENT, KEPT, NULL, PAST, Row
@@ -103,7 +104,7 @@ def _recent_versions(history: History, purges: Purges, name: Name, before: int) 
         return version in history.purged or purges.covers(name, version)
 
     def recent(version: int, replacing: int, client: bytes = b"", clock_us: int = 0) -> Version | None:
-        found = history.file(version) or history.replaced_file(name, version, range(replacing, replacing + 1))
+        found = history.file(version) or search.replaced_file(history, name, version, range(replacing, replacing + 1))
         if found is None:
             return None
         file = history.replaced.with_details(File(version, 0, found.size, b""), replacing)
@@ -113,11 +114,11 @@ def _recent_versions(history: History, purges: Purges, name: Name, before: int) 
     wanted = name_range(name)
     end = history.next_version
     lowest = min(before, history.first_version)  # A version that leaves the history later may be listed by then.
-    for start, found in history.find(wanted, range(max(before, history.first_with_content), end)):
+    for start, found in search.find(history, wanted, range(max(before, history.first_with_content), end)):
         if oldest := next(iter(found), 0):
             break
         yield start, None
-    for start, found in history.find(wanted, range(min(before, end)), reverse=True):
+    for start, found in search.find(history, wanted, range(min(before, end)), reverse=True):
         for version in takewhile(lambda each: each >= history.first_version, reversed(found)):
             # Nobody has seen a version that its own transaction has replaced, and an undo must not stop there.
             is_transient = 0 < oldest <= history.transactions.end_of(version)

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.model.files import Name
+from fileserver.store.tables.history import erasing, search
 from fileserver.store.tables.history.history import ALL_VERSIONS, History
 from fileserver.store.tables.history.name_index import CHUNK_CHANGES, name_range
 
@@ -120,14 +121,14 @@ def _drop(purged: Purged, history: History) -> Iterator[int]:
     seen = set[Name]()
     first = history.first_with_content
     if purged.versions is not None:
-        for change in history.changes_replacing(purged.name, searched[-1], purged.replacing):
-            history.drop_replaced(change, purged.now)
+        for change in search.changes_replacing(history, purged.name, searched[-1], purged.replacing):
+            erasing.drop_replaced(history, change, purged.now)
             if purged.replacing != ALL_VERSIONS:  # A transaction replaces a version only once.
                 break
         yield _DROP_COST + min(len(purged.replacing), history.next_version - first) // _SEARCHED_PER_COST
     wanted = name_range(purged.name, is_prefix=purged.is_prefix)
     end = min(searched.stop, history.next_version)
-    for start, found in history.find(wanted, range(max(searched.start, first), end), reverse=True):
+    for start, found in search.find(history, wanted, range(max(searched.start, first), end), reverse=True):
         yield 1 + min(end - start, CHUNK_CHANGES) // _NAMES_PER_COST
         current: set[int] = set()
         if purged.versions is None:
@@ -137,5 +138,5 @@ def _drop(purged: Purged, history: History) -> Iterator[int]:
             seen.update(last_changes)
         changes = reversed(found)
         while some := [*islice(changes, _DROPPED_AT_ONCE)]:
-            history.drop(some, current, searched, purged.now)
+            erasing.drop(history, some, current, searched, purged.now)
             yield _DROP_COST * len(some)

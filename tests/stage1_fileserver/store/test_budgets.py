@@ -19,6 +19,7 @@ from fileserver.model.errors import Busy, Invalid, Reason
 from fileserver.store.formats.results import pack_results, unpack_results
 from fileserver.store.formats.snapshot_chunks import IN_LINEAGES, BadSnapshot
 from fileserver.store.store import Store
+from fileserver.store.tables.history import erasing, search
 from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
     MAX_FILE_BYTES,
@@ -43,7 +44,7 @@ LARGE = bytes(PIECE_BYTES + 1)
 
 
 def earlier(store: Store, name: bytes, version: int) -> bytes | None:
-    file = store.history.replaced_file(name, version) or store.history.file(version)
+    file = search.replaced_file(store.history, name, version) or store.history.file(version)
     return None if file is None else joined(file.content)
 
 
@@ -71,7 +72,11 @@ def test_deleted_content_can_be_forgotten_alone() -> None:
 def test_files_are_renamed_and_copied_without_a_history() -> None:
     store = new_store(History(0))
     run(store, write(b"a", LARGE), rename(b"a", b"b"), copy(b"b", b"c"))
-    assert (content_of_file(store, b"c"), store.history.lineages.by_number, store.history.deleted_bytes(3)) == (
+    assert (
+        content_of_file(store, b"c"),
+        store.history.lineages.by_number,
+        erasing.deleted_bytes(store.history, 3),
+    ) == (
         LARGE,
         {},
         0,
@@ -112,7 +117,7 @@ def test_the_tail_of_a_large_file_is_resident() -> None:
 def test_only_a_change_that_removes_content_has_deleted_bytes() -> None:
     store = new_store()
     run(store, write(b"a", b"12"), delete(b"a"), together(write(b"b")))
-    assert [*map(store.history.deleted_bytes, (1, 2, 3))] == [0, 2, 0]
+    assert [erasing.deleted_bytes(store.history, change) for change in (1, 2, 3)] == [0, 2, 0]
 
 
 MANY = tuple((f"{number:04}", "") for number in range(1000))

@@ -14,6 +14,7 @@ from fileserver.model.contents import PIECE_BYTES, pieces_of
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import END, REPLACED, BadSnapshot
+from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.store.store_commands import (
     append,
@@ -105,7 +106,7 @@ def test_copies_share_their_content_in_a_snapshot_and_after_it(size: int) -> Non
     files = [
         again.lookup(b"0"),
         again.lookup(b"19"),
-        again.history.replaced_file(b"original", 1) or again.history.file(1),
+        search.replaced_file(again.history, b"original", 1) or again.history.file(1),
     ]
     holders = [[getattr(piece, "blob", piece) for piece in pieces_of(file.content)] for file in files]
     assert len({tuple(map(id, each)) for each in holders}) == 1

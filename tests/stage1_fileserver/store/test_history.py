@@ -10,6 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, cut, join_contents, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File
+from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.slots import CHANGE_BYTES
 from tests.stage1_fileserver.store.store_commands import (
@@ -88,7 +89,7 @@ class HistoryMachine(RuleBasedStateMachine):
 
     @rule()
     def trim(self) -> None:
-        self.history.trim(0)
+        trimming.trim(self.history, 0)
         assert self.history.small_bytes <= LIMIT_BYTES
         assert self.history.first_version <= max(1, len(self.made) - 4)
 
@@ -131,7 +132,7 @@ def test_a_growing_log_file_is_kept_once() -> None:
         old = file_with(content)
         content = join_contents(content, b"line\n")
         history.add_append(b"log", old, file_with(content), 0, b"")
-    history.trim(0)
+    trimming.trim(history, 0)
     assert history.first_with_content == 1
     assert history.small_bytes == 2000 * (5 + CHANGE_BYTES)
 
@@ -140,7 +141,7 @@ def test_nothing_is_kept_without_a_limit() -> None:
     history = History(0)
     history.add_writes(((b"a", b"b"), (b"", b""), (0, 0), 0, (), ()), [0, 0], [0, 0], [b"", b""], [0, 0], [(), ()])
     history.add_append(b"a", None, file_with(b"x"), 0, b"")
-    history.trim(0)
+    trimming.trim(history, 0)
     assert history.first_version == history.first_with_content == history.next_version == 4
     assert history.small_bytes == 0
 

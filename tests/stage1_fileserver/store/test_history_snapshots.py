@@ -26,6 +26,7 @@ from fileserver.store.formats.snapshot_chunks import (
     BadSnapshot,
 )
 from fileserver.store.store import Store
+from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import GRACE_US, History
 from tests.stage1_fileserver.store.store_commands import (
     append,
@@ -170,7 +171,7 @@ def test_large_content_in_the_history_of_release_0_3_gets_its_own_budget() -> No
     large = PIECE_BYTES + 1
     for history in store.history, restored(store.snapshot()).history:
         assert (history.small_bytes, history.lineages.large_bytes) == (5 * 150 + 4, 3 * large + 6)
-        assert history.replaced_file(b"old", 1).size == large + 3
+        assert search.replaced_file(history, b"old", 1).size == large + 3
         assert [history.file(version).size for version in (2, 3, 4, 6)] == [large + 1, large + 2, large, 4]
     run(store, propose(ForgetContent(6)))
     assert [*map(store.history.has_content, (2, 3, 4, 6))] == [False, False, True, True]
@@ -208,7 +209,7 @@ def test_attributes_are_in_snapshots_until_they_are_purged(cluster_version: int,
     run(store, propose(Write(b"a", b"old", 0, private)))
     run(store, loss, write(b"other"))
     history = restored(store.snapshot()).history
-    assert history.with_details(b"a", history.file(1)).attributes == (private if cluster_version == 4 else ())
+    assert search.with_details(history, b"a", history.file(1)).attributes == (private if cluster_version == 4 else ())
     run(store, propose(Purge(b"a")))
     assert b"secret" not in b"".join(store.snapshot())
 

@@ -9,8 +9,9 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.keeping.kept import RuleState
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.tables.history import lineages
-from fileserver.store.tables.history.history import GRACE_US, TRIMMED_AT_ONCE, History
+from fileserver.store.tables.history import trimming
+from fileserver.store.tables.history.history import GRACE_US, History
+from fileserver.store.tables.history.trimming import TRIMMED_AT_ONCE
 from tests.stage1_fileserver.store.store_commands import (
     MAX_FILE_BYTES,
     append,
@@ -145,7 +146,7 @@ def test_a_checkpoint_pauses_among_many_rules():
 
 
 def test_the_history_holds_few_enough_patched_versions_to_drop_them_at_once(monkeypatch):
-    monkeypatch.setattr(lineages, "EDITED_MAX", 10)
+    monkeypatch.setattr(trimming, "EDITED_MAX", 10)
     store = new_store()
     run(store, write(b"f", b"ab"), *[propose(c.Patch(b"f", 1, b"%d" % (n % 10), 99)) for n in range(30)])
     assert [version for version in range(2, 31) if store.history.file(version)] == [*range(21, 31)]

@@ -16,7 +16,7 @@ from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.users import Author
 from fileserver.store.queries.listings import readable_versions
-from fileserver.store.tables.history import name_index
+from fileserver.store.tables.history import name_index, search, trimming
 from fileserver.store.tables.history.history import ALL_VERSIONS, History
 from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.purges import Purged
@@ -41,7 +41,7 @@ from tests.stage6_speed.counting import lines_run, peak_bytes
 from tests.support.effort import examples
 
 NAMES = [b"a", b"a/", b"a/x", b"a\xff", b"a".ljust(NAME_BYTES_MAX, b"\xff"), b"b", b"s/a", b"s/b"]
-SLOTS_DROPPED = "fileserver.store.tables.history.history.SLOTS_DROPPED"
+SLOTS_DROPPED = "fileserver.store.tables.history.trimming.SLOTS_DROPPED"
 KEEP = propose(SetRule(b"s/", int(RuleState.KEEPING)))
 
 
@@ -50,7 +50,7 @@ def chunks_of(monkeypatch, changes):
 
 
 def index_all(store):
-    while store.history.extend_index():
+    while search.extend_index(store.history):
         pass
     return store
 
@@ -79,7 +79,7 @@ def assert_searches_equal_scans(chance, history):
     for name in NAMES:
         is_prefix, reverse = chance.random() < 0.5, chance.random() < 0.5
         versions = chance.choice((ALL_VERSIONS, range(*chance.choices(range(history.next_version + 9), k=2))))
-        steps = [*history.find(name_range(name, is_prefix=is_prefix), versions, reverse=reverse)]
+        steps = [*search.find(history, name_range(name, is_prefix=is_prefix), versions, reverse=reverse)]
         assert [each for _, found in (steps[::-1] if reverse else steps) for each in found.items()] == [
             (it.version, it.name)
             for it in events
@@ -88,7 +88,7 @@ def assert_searches_equal_scans(chance, history):
         own = [it.version for it in events if it.name == name and it.version >= history.first_with_content]
         for version in {history.replaced[change].version for change in own[:2] + own[-2:]} - {0}:
             replacing = [change for change in own if history.replaced[change].version == version]
-            assert [*history.changes_replacing(name, version)] == replacing
+            assert [*search.changes_replacing(history, name, version)] == replacing
 
 
 @pytest.mark.full
@@ -111,7 +111,7 @@ def test_the_index_changes_no_answer_and_no_state(monkeypatch, seed):
             if store is indexed and chance.random() < 0.3:
                 index_all(store)
             lists = versions_of(store, name), versions_of(store, name, before)
-            outcomes.append((results, lists, [*store.snapshot()], store.history.replaced_version(name)))
+            outcomes.append((results, lists, [*store.snapshot()], search.replaced_version(store.history, name)))
         assert outcomes[0] == outcomes[1]
         if not turn % 5:
             assert_searches_equal_scans(chance, indexed.history)
@@ -137,7 +137,7 @@ def filled(changes):
     "action",
     [
         lambda store: versions_of(store, b"s/1"),
-        lambda store: store.history.replaced_version(b"s/1"),
+        lambda store: search.replaced_version(store.history, b"s/1"),
         lambda store: (run(store, propose(Purge(b"s/1"))), store.advance(1)),
         lambda store: (run(store, propose(Purge(b"s/", is_prefix=True))), store.advance(1)),
     ],
@@ -203,8 +203,8 @@ def test_the_index_holds_no_chunk_that_the_history_has_dropped(monkeypatch):
     def churn():
         for number in range(1500):
             store.history.add_removal(EventKind.DELETE, b"%1000d" % number, 0)
-            store.history.trim(0)
-            store.history.extend_index()
+            trimming.trim(store.history, 0)
+            search.extend_index(store.history)
 
     assert peak_bytes(churn) < 900_000
 
@@ -222,7 +222,7 @@ def test_the_worst_history_takes_no_more_memory_than_the_manual_says(monkeypatch
         for number in range(1200):
             command = Write(b"%0250d" % (number % 5), b"xy", 1000, (("content-type", f"{number:0275}"),))
             run(store, by(author, propose(command)), clock_us=10**12 + number, date_us=10**15 + number)
-            store.history.extend_index()
+            search.extend_index(store.history)
         gc.collect()  # This also empties the interpreter's lists of free tuples.
         full_bytes, _ = tracemalloc.get_traced_memory()
         store.history.restart(store.version + 1)

@@ -12,6 +12,7 @@ from fileserver.model.commands import ForgetContent, ForgetDeleted
 from fileserver.model.contents import PIECE_BYTES, extents_of
 from fileserver.model.events import EventKind
 from fileserver.store.store import Store
+from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import GRACE_US, History
 from fileserver.store.tables.history.slots import CHANGE_BYTES
 from tests.stage1_fileserver.store.store_commands import (
@@ -60,7 +61,7 @@ def steps_with(*sizes: int) -> st.SearchStrategy:
 
 
 def read(store: Store, name: bytes, version: int) -> bytes | None:
-    file = store.history.replaced_file(name, version) or store.find_version([name])(version)
+    file = search.replaced_file(store.history, name, version) or store.find_version([name])(version)
     return None if file is None else joined(file.content)
 
 
@@ -100,8 +101,8 @@ def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> No
             else:  # An append replaces nothing.
                 assert found == expected or (found is None and successor.kind is EventKind.APPEND)
         for name in {event.name for event in events}:
-            kept = [each.version for each in events if store.history.replaced_file(name, each.version)]
-            assert outgrown or [store.history.replaced_version(name)] == (kept or [0])
+            kept = [each.version for each in events if search.replaced_file(store.history, name, each.version)]
+            assert outgrown or [search.replaced_version(store.history, name)] == (kept or [0])
         size_bytes, replaced = replaced_in(store)
         assert size_bytes >= sum(len(content) for _, _, content in replaced)
         if size_bytes > LIMIT_BYTES + store.history.small_bytes:

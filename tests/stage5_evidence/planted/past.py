@@ -12,8 +12,8 @@ import cbor2
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, IN_LINEAGES, LINEAGE, REPLACED, SPANS, WRITES
 from fileserver.store.store import Store
+from fileserver.store.tables.history import search, trimming
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.history.lineages import LineageTable
 from fileserver.store.tables.history.name_index import NameIndex
 from raftnode.sessions.replica import Machine
 from tests.stage5_evidence.planted.buggy_machine import ApplicationBug, BuggyMachine
@@ -56,7 +56,7 @@ class LargeContentDisplacesSmall(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Count all content as small."""
-        trim = History.trim
+        trim = trimming.trim
 
         def with_one_budget(history: History, *arguments: int, **options: int) -> bool:
             history.lineages.small_bytes += (large_bytes := min(history.lineages.large_bytes, history.limit_bytes))
@@ -64,7 +64,7 @@ class LargeContentDisplacesSmall(BuggyServer):
             history.lineages.small_bytes -= large_bytes
             return is_done
 
-        return patch.object(History, "trim", with_one_budget)
+        return patch.object(trimming, "trim", with_one_budget)
 
 
 class LargeContentForgottenEarly(BuggyServer):
@@ -74,8 +74,8 @@ class LargeContentForgottenEarly(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Keep none."""
-        trim_large = LineageTable.trim_large
-        return patch.object(LineageTable, "trim_large", lambda table, _limit, *rest: trim_large(table, 0, *rest))
+        trim_large = trimming.trim_large
+        return patch.object(trimming, "trim_large", lambda table, _limit, *rest: trim_large(table, 0, *rest))
 
 
 class ReplacedDetailsLost(BuggyServer):
@@ -85,7 +85,7 @@ class ReplacedDetailsLost(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Find only the content."""
-        return patch.object(History, "with_details", lambda _history, _name, file: file)
+        return patch.object(search, "with_details", lambda _history, _name, file: file)
 
 
 class IndexOfTheHistoryIsShifted(BuggyServer):

@@ -28,6 +28,7 @@ from fileserver.lab.simulation.checks.requests import Request, Violation
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
+from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
 from fileserver.store.tables.history.slots import CHANGE_BYTES
 
@@ -217,8 +218,10 @@ class HistoryChecker:
                 continue
             name = model.changes[version].name
             last = model.last_states[version]
-            if by < history.next_version and (file := history.file(version) or history.replaced_file(name, version)):
-                file = history.with_details(name, file)
+            if by < history.next_version and (
+                file := history.file(version) or search.replaced_file(history, name, version)
+            ):
+                file = search.with_details(history, name, file)
                 if (file.modified_us, file.attributes) != (last.modified_us, last.details[0]):
                     raise Violation(f"server {server_id} remembers other attributes or dates of version {version}")
 

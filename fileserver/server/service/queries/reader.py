@@ -42,6 +42,7 @@ from fileserver.server.service.queries.links import LinkSigner
 from fileserver.store.commands.lock_handlers import visible_claims
 from fileserver.store.queries.listings import find_version
 from fileserver.store.queries.past import Past
+from fileserver.store.tables.history import search
 
 Admit: TypeAlias = Callable[[Invite | Join, Author], answers.Status | Error]
 
@@ -91,7 +92,9 @@ class Reader:
                 return answers.Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
             case queries.Info():
                 # Without a replaced version this gives 0, which no file has. The permission is checked all the same.
-                version = self._store.history.replaced_version(query.name) if query.is_replaced else query.version
+                version = (
+                    search.replaced_version(self._store.history, query.name) if query.is_replaced else query.version
+                )
                 return self._describe(caller, query.name, version)
             case queries.FindFile():
                 return self._find_file(caller, query.identity)
@@ -220,7 +223,7 @@ class Reader:
         if file.modified_us:
             return file
         is_recent = self._past.version(name, file.version, with_content=False) is None
-        return self._store.history.with_details(name, file) if is_recent else self._store.dated(file)
+        return search.with_details(self._store.history, name, file) if is_recent else self._store.dated(file)
 
     def _find_version(self, caller: Caller, query: queries.FindVersion) -> answers.FoundVersion | Error | None:
         if not query.name.startswith(self._access.rights(caller).read):  # The versions of public files are private.
@@ -288,7 +291,7 @@ class Reader:
             return Contents(file, self._backend.clock_us())
         if self._store.is_purged(name, version):
             return Gone(version + 1)
-        if file := self._store.history.replaced_file(name, version):
+        if file := search.replaced_file(self._store.history, name, version):
             return Contents(file, 0)
         event = self._event(version)
         if not isinstance(event, Event):

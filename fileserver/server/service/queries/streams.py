@@ -48,6 +48,7 @@ from fileserver.server.service.queries.kept_streams import KeptStreams, Pages
 from fileserver.server.service.queries.reader import Reader
 from fileserver.server.service.scheduler import ITEM_COST, Scheduler
 from fileserver.store.tables.files.views import StoreView
+from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.kept.dump_view import DumpView, next_of_both
@@ -99,7 +100,7 @@ def _logged(history: History, prefix: Name, versions: range) -> Iterator[Event |
     if not prefix:
         yield from history.changes(versions.start, versions.stop)
         return
-    for _, found in history.find(name_range(prefix, is_prefix=True), versions):
+    for _, found in search.find(history, name_range(prefix, is_prefix=True), versions):
         yield from map(history.change, found)
         yield None
 

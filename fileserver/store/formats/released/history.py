@@ -7,6 +7,7 @@ from typing import Any
 
 from fileserver.model.contents import Content, size_of
 from fileserver.model.files import Name
+from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.lineages import Lineage
 from fileserver.store.tables.history.slots import CHANGE_BYTES
@@ -40,5 +41,5 @@ def forget_removed_blobs(history: History) -> None:
         version -= 1
         free_bytes -= CHANGE_BYTES + history.change(version).size
         if free_bytes < 0:
-            history.lineages.trim_large(history.limit_bytes, version)
+            trimming.trim_large(history.lineages, history.limit_bytes, version)
             return

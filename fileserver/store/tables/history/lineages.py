@@ -24,8 +24,6 @@ from fileserver.model.files import Name
 
 PIECE_BYTES_MIN: Final = 64
 """What a piece costs at least, so that tiny ones can't fill the memory and the snapshots."""
-EDITED_MAX: Final = 20_000
-"""How many edited lineages are held. One change can drop them all, which takes about 2 microseconds each."""
 
 
 class Lineage(NamedTuple):
@@ -56,10 +54,10 @@ class LineageTable:
     """The lineage of each file that has one."""
     small_bytes: int = 0
     large_bytes: int = 0
-    _ended_large: SortedList = attrs.field(factory=SortedList)
-    """The last version and the number of each ended lineage with large content."""
+    ended_large: SortedList = attrs.field(factory=SortedList)
+    """The last version and the number of each ended lineage with large content, in the order of trimming."""
     edited_bytes: int = 0
-    _edited: SortedList = attrs.field(factory=SortedList)
+    edited: SortedList = attrs.field(factory=SortedList)
     """The same for edited lineages, which are not among the former."""
     predecessors: dict[int, int] = attrs.field(factory=dict)
     """The edited lineages by their successors."""
@@ -69,12 +67,14 @@ class LineageTable:
         lineage = self.by_number.get(number)
         if lineage is None:
             return None
-        content, size = lineage.content, lineage.end
+        content = lineage.content
+        size = lineage.end
         return content if end - start == size else slice_from_end(content, size, start, end)
 
     def add(self, lineage: Lineage, number: int = 0) -> int:
         """Add a lineage, and return its number. Only a snapshot chooses the number."""
-        number = number or max(self.last_number + 1, lineage.last_version)
+        if not number:
+            number = max(self.last_number + 1, lineage.last_version)
         self.last_number = max(self.last_number, number)
         if lineage.name is not None:
             self.current[lineage.name] = number
@@ -84,7 +84,9 @@ class LineageTable:
 
     def of_file(self, name: Name, content: Content, size: int, version: int) -> int:
         """Return the lineage of a file, and begin one for the change with this version if it has none."""
-        return self.current.get(name) or self.add(Lineage(content, size, size, version, name))
+        if name in self.current:
+            return self.current[name]
+        return self.add(Lineage(content, size, size, version, name))
 
     def replace(self, number: int, lineage: Lineage) -> None:
         """Change a lineage."""
@@ -111,27 +113,12 @@ class LineageTable:
     def release(self, number: int, version: int, end: int = 0) -> None:
         """Note that the history has dropped a change that had the content of a lineage up to ``end``."""
         lineage = self.by_number.get(number)
-        if lineage is not None and lineage.last_version > version:
+        if lineage is None:
+            return
+        if lineage.last_version > version:  # A later change still needs it.
             self.replace(number, lineage._replace(start=max(lineage.start, end)))
-        elif lineage is not None:
+        else:
             self.remove(number)
-
-    def trim_large(self, limit_bytes: int, last_version: int, count_max: int = -1) -> bool:
-        """Drop the large content that has ended first, down to a limit and at least up to a version.
-
-        Return False if more than ``count_max`` lineages have to go, so that another call is needed.
-        """
-        while self.large_bytes and (self.large_bytes > limit_bytes or self._ended_large[0][0] <= last_version):
-            if not count_max:
-                return False
-            count_max -= 1
-            self.remove(self._ended_large[0][1])
-        return True
-
-    def trim_edited(self, limit_bytes: int) -> None:
-        """Drop the edited lineages that have ended first, down to a limit and to `EDITED_MAX`."""
-        while self.edited_bytes > limit_bytes or len(self._edited) > EDITED_MAX:
-            self.remove(self._edited[0][1])
 
     def copy(self) -> LineageTable:
         """Return a copy that shares the content."""
@@ -139,22 +126,26 @@ class LineageTable:
             self,
             by_number=self.by_number.copy(),
             current=self.current.copy(),
-            ended_large=self._ended_large.copy(),
-            edited=self._edited.copy(),
+            ended_large=self.ended_large.copy(),
+            edited=self.edited.copy(),
             predecessors=self.predecessors.copy(),
         )
 
     def _count(self, number: int, lineage: Lineage, sign: int) -> None:
+        """Add a lineage to the budget that it counts for (1), or take it out (-1)."""
         if lineage.successor:
             self.edited_bytes += sign * lineage.own_bytes
             if sign > 0:
-                self._edited.add((lineage.last_version, number))
+                self.edited.add((lineage.last_version, number))
                 self.predecessors[lineage.successor] = number
             else:
-                self._edited.remove((lineage.last_version, number))
+                self.edited.remove((lineage.last_version, number))
                 del self.predecessors[lineage.successor]
         elif type(lineage.content) is bytes or is_small(lineage.content):
             self.small_bytes += sign * (lineage.end - lineage.start)
         elif lineage.name is None:
             self.large_bytes += sign * max(lineage.end, PIECE_BYTES_MIN * len(pieces_of(lineage.content)))
-            (self._ended_large.add if sign > 0 else self._ended_large.remove)((lineage.last_version, number))
+            if sign > 0:
+                self.ended_large.add((lineage.last_version, number))
+            else:
+                self.ended_large.remove((lineage.last_version, number))

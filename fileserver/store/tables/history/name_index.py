@@ -24,7 +24,9 @@ NameRange: TypeAlias = tuple[Name, Name]
 
 def name_range(name: Name, *, is_prefix: bool = False) -> NameRange:
     """Return the range of one name, or of all names with a prefix."""
-    return name, name + b"\xff" * NAME_BYTES_MAX if is_prefix else name
+    if is_prefix:
+        return name, name + b"\xff" * NAME_BYTES_MAX
+    return name, name
 
 
 def chunk_of(version: int) -> range:
@@ -57,17 +59,24 @@ class NameIndex:
 
     def parts(self, wanted: NameRange, versions: range, *, reverse: bool = False) -> Iterator[range]:
         """Divide versions by chunk, and leave out the chunks that are known to lack the wanted names."""
-        (low, high), starts = wanted, range(chunk_of(versions.start).start, versions.stop, CHUNK_CHANGES)
-        for start in (reversed(starts) if reverse else starts) if versions else ():
+        if not versions:
+            return
+        low, high = wanted
+        starts = range(chunk_of(versions.start).start, versions.stop, CHUNK_CHANGES)
+        if reverse:
+            starts = starts[::-1]
+        for start in starts:
             names, _ = self._chunks.get(start, ((), ()))
             if not names or (low <= names[-1] and names[bisect_left(names, low)] <= high):
                 yield range(max(start, versions.start), min(start + CHUNK_CHANGES, versions.stop))
 
     def look_up(self, wanted: NameRange, part: range) -> dict[int, Name] | None:
         """Return the wanted names in a part of a chunk, by ascending version; None if the chunk isn't sorted."""
-        if (start := chunk_of(part.start).start) not in self._chunks:
+        start = chunk_of(part.start).start
+        if start not in self._chunks:
             return None
         names, positions = self._chunks[start]
-        found = slice(bisect_left(names, wanted[0]), bisect_right(names, wanted[1]))
+        low, high = wanted
+        found = slice(bisect_left(names, low), bisect_right(names, high))
         pairs = sorted(zip(map(start.__add__, positions[found]), names[found], strict=True))
         return dict(pairs[bisect_left(pairs, (part.start,)) : bisect_left(pairs, (part.stop,))])

@@ -110,17 +110,22 @@ class ReplacedTable:
 
     def erase(self, changes: Iterable[int], versions: range) -> None:
         """Forget what these changes have replaced, if that is one of the versions."""
-        contents, packed = self._contents, self._versions
+        contents = self._contents
+        packed = self._versions
         for change in changes:
             at = change - self.first_change
-            if _VERSION.unpack_from(packed, offset := _VERSION.size * at)[0] in versions:
+            offset = _VERSION.size * at
+            (version,) = _VERSION.unpack_from(packed, offset)
+            if version in versions:
                 _VERSION.pack_into(packed, offset, 0)
                 self.size_bytes -= size_of(contents[at] or b"") + len(self._attributes.pop(change, b""))
-                contents[at], self._dates[at] = None if contents[at] is None else b"", 0
+                contents[at] = None if contents[at] is None else b""
+                self._dates[at] = 0
 
     def columns(self, changes: range) -> tuple[Sequence[int], list[Content | None], list[int], list[bytes]]:
         """Return the fields of `Replaced` for the changes of a slot. The attributes are empty if there are none."""
-        start, end = changes.start - self.first_change, changes.stop - self.first_change
+        start = changes.start - self.first_change
+        end = changes.stop - self.first_change
         versions = unpack_from(f">{end - start}Q", self._versions, _VERSION.size * start)
         has_attributes = self._attributes and not self._attributes.keys().isdisjoint(changes)
         attributes = [*map(self._attributes.get, changes, repeat(b""))] if has_attributes else []
@@ -135,7 +140,8 @@ class ReplacedTable:
 
     def find(self, version: int, changes: range) -> Iterator[int]:
         """Yield those of some changes that have replaced a version. Imports can lead to several."""
-        pattern, offset = _VERSION.pack(version), _VERSION.size * (changes.start - self.first_change) - 1
+        pattern = _VERSION.pack(version)
+        offset = _VERSION.size * (changes.start - self.first_change) - 1
         end = _VERSION.size * (changes.stop - self.first_change)
         while (offset := self._versions.find(pattern, offset + 1, end)) >= 0:
             if offset % _VERSION.size == 0:  # A match can straddle two versions.
@@ -145,15 +151,19 @@ class ReplacedTable:
         """Free the content and attributes of the changes from ``start`` to before ``end``."""
         part = slice(start - self.first_change, end - self.first_change)
         contents: list[Any] = self._contents[part]
-        self.size_bytes -= sum(map(size_of if tuple in map(type, contents) else len, filter(None, contents)))
+        measure = size_of if tuple in map(type, contents) else len  # `len` is faster, but wrong for ropes.
+        self.size_bytes -= sum(map(measure, filter(None, contents)))
         self._contents[part] = [None] * (end - start)
         if self._attributes:
             self.size_bytes -= sum(map(len, map(self._attributes.pop, range(start, end), repeat(b""))))
 
     def drop_before(self, change: int) -> None:
         """Forget the earlier changes, which must have been released."""
-        count, self.first_change = change - self.first_change, change
-        del self._versions[: _VERSION.size * count], self._contents[:count], self._dates[:count]
+        count = change - self.first_change
+        self.first_change = change
+        del self._versions[: _VERSION.size * count]
+        del self._contents[:count]
+        del self._dates[:count]
 
     def copy(self) -> ReplacedTable:
         """Return a copy that shares the content."""

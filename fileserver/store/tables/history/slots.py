@@ -81,7 +81,8 @@ class WriteRun(NamedTuple):
     def event(self, version: int, at: int, _lineages: LineageTable) -> Event:
         """Return one of the writes."""
         names, contents, sizes, clock_us, deadlines, clients = self
-        deadline_us, client = deadlines[at] if deadlines else 0, clients[at] if clients else b""
+        deadline_us = deadlines[at] if deadlines else 0
+        client = clients[at] if clients else b""
         content = contents[at] if contents else None
         return Event(version, EventKind.WRITE, names[at], sizes[at], deadline_us, clock_us, client, content)
 
@@ -101,8 +102,9 @@ class WriteRun(NamedTuple):
     def without_content(self, at: int | None = None) -> StoredSlot:
         """Return the slot without the content of one write, or of all."""
         contents = self.contents
-        others = None if at is None or contents is None else (*contents[:at], None, *contents[at + 1 :])
-        return self.with_contents(others)
+        if at is None or contents is None:
+            return self.with_contents(None)
+        return self.with_contents((*contents[:at], None, *contents[at + 1 :]))
 
     def with_contents(self, contents: tuple[Content | None, ...] | None) -> StoredSlot:
         """Return the slot with other contents."""

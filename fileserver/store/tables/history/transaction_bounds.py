@@ -27,11 +27,15 @@ class TransactionBounds:
         """Return the last version of the transaction that a version belongs to."""
         bounds = self.bounds
         place = bisect_left(bounds, version)
-        return bounds[place | 1] if place < len(bounds) and bounds[place & ~1] <= version else version
+        first = place - place % 2
+        if first < len(bounds) and bounds[first] <= version:
+            return bounds[first + 1]
+        return version
 
     def drop_before(self, version: int) -> None:
         """Forget the transactions that end before a version."""
-        del self.bounds[: bisect_left(self.bounds, version) & ~1]
+        place = bisect_left(self.bounds, version)
+        del self.bounds[: place - place % 2]
 
     def copy(self) -> TransactionBounds:
         """Return a copy."""

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from fileserver.server.resources import indexer
+from fileserver.store.tables.history import search
 from tests.stage1_fileserver.store.store_commands import new_store, run, write
 
 
@@ -23,4 +24,4 @@ async def test_the_index_is_built_only_while_writers_leave_time(nursery, autojum
     for turn in range(3):
         run(store, *[write(b"a")] * (50 if is_busy or not turn else 5))
         await trio.sleep(1)
-    assert store.history.extend_index() == is_busy
+    assert search.extend_index(store.history) == is_busy
