@@ -22,6 +22,9 @@ WHAT_TO_DO: Final = (
     "A damaged server can't start from these files. If a majority of the other servers works, move its directory away "
     "and start it: it gets everything from them. Otherwise restore a backup, or see bin/fileserver recover --help."
 )
+INVARIANT_ADVICE: Final = (
+    "This points to a bug, not to a damaged disk. Keep a copy of the directory, and report this message."
+)
 CONTENT_ADVICE: Final = (
     "Just start the server: it fetches these files from the others. If no running server has them, copy the files with "
     "the same names from another server's content/. Otherwise write these paths again from a backup, or delete them."
@@ -55,7 +58,7 @@ def check(argument: Path | None, option: Path | None) -> None:
             continue
         if contents is None:
             fail(f"{directory} has no files of a server")
-        is_damaged |= bool(contents.damaged_snapshots or contents.damaged_content)
+        is_damaged |= bool(contents.damaged_snapshots or contents.damaged_content or contents.broken_invariant)
         _describe(directory, contents)
     if is_unusable:
         print(as_typed(WHAT_TO_DO))
@@ -68,9 +71,13 @@ def _describe(directory: Path, contents: DirectoryContents) -> None:
         state = "content is DAMAGED"
     elif contents.damaged_snapshots:
         state = "one snapshot is DAMAGED"
+    elif contents.broken_invariant:
+        state = "INCONSISTENT"
     else:
         state = "intact"
     print(f"{directory}: {state}; {contents}")
+    if contents.broken_invariant:
+        print(f"  {contents.broken_invariant}\n  {INVARIANT_ADVICE}")
     for damage in contents.damaged_content:
         print(f"  {damage.file}: {damage.why}")
         for path in damage.paths:

@@ -13,6 +13,9 @@ from fileserver.server.directory import last_state
 from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
+from fileserver.store.invariants.check import check_invariants
+from fileserver.store.invariants.violation import BrokenInvariant
+from fileserver.store.store import Store
 from raftnode.storage.errors import DirectoryInUse, DiskHealth, LogCorrupt, SnapshotCorrupt
 from raftnode.storage.filesystem import FileSystem, VerifyingFileSystem
 from raftnode.storage.log_recovery import Torn, find_log, find_owner
@@ -38,6 +41,8 @@ class DirectoryContents:
     damaged_snapshots: tuple[SnapshotCorrupt, ...]
     """Snapshots that aren't needed, since there are others."""
     damaged_content: tuple[Damage, ...]
+    broken_invariant: str | None
+    """How the replayed store contradicts itself. That isn't damage to the files, so it doesn't prevent a recovery."""
 
     def __str__(self) -> str:
         """Describe what the server knows."""
@@ -104,7 +109,16 @@ def check(directory: Path) -> DirectoryContents | None:
         torn=log.torn,
         damaged_snapshots=tuple(damaged),
         damaged_content=tuple(damaged_content),
+        broken_invariant=_find_broken_invariant(files),
     )
+
+
+def _find_broken_invariant(store: Store) -> str | None:
+    try:
+        check_invariants(store)
+    except BrokenInvariant as error:
+        return str(error)
+    return None
 
 
 def _lock(filesystem: FileSystem, directory: Path) -> int | None:

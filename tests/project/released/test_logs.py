@@ -17,6 +17,7 @@ from fileserver.model.commands import DECLARATIONS, RefuseOverQuota
 from fileserver.model.files import File
 from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
 from fileserver.store.formats.results import encode_result, unpack_results
+from fileserver.store.invariants.check import check_invariants
 from tests.stage1_fileserver.store.store_commands import decoded, new_store, restored
 
 FOLDER = Path(__file__).parent
@@ -38,14 +39,18 @@ def changes_in(store, first_version):
 def test_a_released_log_has_the_same_results(release):
     for log in logs_of(release):
         store = new_store(cluster_version=log["steps"][0][0])
-        for version, clock_us, payload, results, state_hash in log["steps"]:
+        for step, (version, clock_us, payload, results, state_hash) in enumerate(log["steps"]):
             if version > store.cluster_version:
                 store.upgrade(version)
             found = store.apply(clock_us, 1, BytesIO(payload))
             expected = [*map(encode_result, unpack_results(results))]
             assert [*map(encode_result, found)] == expected, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
             assert store.state_hash() == state_hash, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
+            if step % 25 == 0:
+                check_invariants(store)
         saved = restored(log["snapshot"], version)
+        check_invariants(store)
+        check_invariants(saved)
         assert store.view().next_slice(100) == saved.view().next_slice(100), ADVICE
         first_version = saved.history.first_version
         assert changes_in(store, first_version) == changes_in(saved, first_version), ADVICE

@@ -91,6 +91,7 @@ from fileserver.store.commands import (
 from fileserver.store.formats import batches, columns, fields, writes
 from fileserver.store.formats.batches import BadBatch
 from fileserver.store.formats.released import legacy
+from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries import due, past
 from fileserver.store.store import Store
 from fileserver.store.tables import lock_table
@@ -238,6 +239,7 @@ def run_commands(data: bytes) -> Hashable:
     )  # Each may take two for every file.
     assert version <= one.version <= version + 2 * (len(commands) + 1) * (1 + renames)
     assert one.state_hash() == two.state_hash() == restored(one.snapshot()).state_hash()
+    check_invariants(one)
     one.advance(2**62)
     return len(results), one.files, tuple(type(each).__name__ for each in (*commands[:4], *results[:4]))
 
@@ -272,7 +274,8 @@ COMMANDS = Target(
 
 def run_entries(data: bytes) -> Hashable:
     """Apply several entries, encoded with :func:`join_parts`, to a replica that already has a session."""
-    state = Replica(StoreMachine(new_store()))
+    store = new_store()
+    state = Replica(StoreMachine(store))
     state.apply(1, entries.encode_open_session(SECOND_US, 1, 5))
     outcomes = []
     for entry in split_parts(data):
@@ -282,6 +285,7 @@ def run_entries(data: bytes) -> Hashable:
             outcome = state.apply(state.applied_index + 1, entry)
         assert state.clock_us >= stamp_us
         outcomes.append(type(outcome).__name__)
+    check_invariants(store)
     other = Replica(StoreMachine(Store()))
     restore = other.begin_restore()
     for chunk in state.snapshot():

@@ -68,8 +68,12 @@ from fileserver.model.errors import DENIED, STAGING_LOST, TOO_LARGE, Error
 from fileserver.model.files import Attributes, File
 from fileserver.model.queries import Info, ReadRange
 from fileserver.model.values import replace
+from fileserver.store.invariants.check import check_invariants
+from fileserver.store.invariants.violation import BrokenInvariant
 from fileserver.store.store import Store
 
+INVARIANTS_CHECKED_EVERY = 200
+"""A wrong total stays wrong, so rare checks find it too."""
 ROWS_CHECKED_EVERY = 20
 """Comparing all kept versions after every entry would take most of a run's time."""
 
@@ -195,6 +199,8 @@ class ConsistencyChecker:
         check_rules(server_id, store, moment.kept)
         if (buckets := {name: it.encoded for name, it in store.buckets.by_prefix.items()}) != moment.buckets:
             raise Violation(f"server {server_id} has the settings {buckets}, and they should be {moment.buckets}")
+        if index % INVARIANTS_CHECKED_EVERY == 0:
+            _check_bookkeeping(server_id, store)
         if index % ROWS_CHECKED_EVERY == 0:
             check_rows(server_id, store, moment.kept, self.blob_bytes)
         # The server's own hash doesn't cover every byte of every file.
@@ -526,7 +532,15 @@ class ConsistencyChecker:
         check_rules(server_id, store, self.model.kept)
         check_rows(server_id, store, self.model.kept, self.blob_bytes)
         self.past.check_contents(server_id, store.history, self.blob_bytes)
+        _check_bookkeeping(server_id, store)
 
 
 def _promises_blob(payload: bytes) -> bool:
     return any(isinstance(command, StageBlob) for each in batch_in(payload)[0] for command in each.commands)
+
+
+def _check_bookkeeping(server_id: int, store: Store) -> None:
+    try:
+        check_invariants(store)
+    except BrokenInvariant as error:
+        raise Violation(f"the store of server {server_id} contradicts itself: {error}") from error

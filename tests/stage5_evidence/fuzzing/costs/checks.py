@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from fileserver.server.service.scheduler import processor_us
+from fileserver.store.invariants.check import check_invariants
 from tests.stage5_evidence.fuzzing.costs.meter import Meter, experiment, weighing
 from tests.stage5_evidence.fuzzing.costs.recipes import JOBS, Recipe, single
 from tests.stage5_evidence.fuzzing.costs.subject import Subject
@@ -75,7 +76,10 @@ def _prepared(recipe: Recipe) -> Subject:
 def work_of(recipe: Recipe) -> Work:
     """Count the lines of the last step."""
     Subject(1, [single(step) for step in recipe.steps])  # The first use of some code fills caches.
-    return work_in(_prepared(recipe), recipe.steps[-1])
+    subject = _prepared(recipe)
+    work = work_in(subject, recipe.steps[-1])
+    check_invariants(subject.store)
+    return work
 
 
 @experiment()

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import trio
 
+from fileserver.server.directory.check import check as check_directory
 from fileserver.store.tables.history.history import GRACE_US
 from tests.stage5_evidence.fuzzing.server import s3_grammar, s3_signing
 from tests.stage5_evidence.fuzzing.server.conversations import signed_in
@@ -156,11 +157,13 @@ class Subject:
         return {pid: int(found[1]) * 1024 for pid, found in peaks.items() if found}
 
     async def restart(self, *, from_snapshot: bool) -> None:
-        """Kill the server and start it again."""
+        """Kill the server, check the invariants of its store, and start it again."""
         if from_snapshot:
             await self._cause_snapshot()
         self.cluster.check_alive()
         self.cluster.kill(SERVER)
+        contents = check_directory(self.cluster.place(SERVER))
+        assert contents.broken_invariant is None, f"the store contradicts itself: {contents.broken_invariant}"
         await self.cluster.start()
 
     async def check_restarts(self) -> None:

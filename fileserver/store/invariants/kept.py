@@ -1,0 +1,83 @@
+"""The invariants of kept versions and their retention rules."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from fileserver.model.files import Name
+from fileserver.model.names import path_of
+from fileserver.store.invariants.content import check_sealable
+from fileserver.store.invariants.violation import require, require_equal, require_same_entries, require_same_order
+from fileserver.store.tables.kept import version_table
+from fileserver.store.tables.kept.chains import Chains
+from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT, Row
+from fileserver.store.tables.kept.row_index import RowIndex
+from fileserver.store.tables.kept.rule_table import RuleTable
+from fileserver.store.tables.kept.version_table import VersionTable
+
+
+def check_kept(table: VersionTable) -> None:
+    """Check everything that is derived from the rows and the rules."""
+    _check_leaves(table.index)
+    _check_order(table.index)
+    _check_totals(table)
+    _check_renamed(table)
+    _check_rules(table.rules)
+    for name, (_, weight) in table._chains.by_name.items():
+        require_equal(f"the weight of the undo records of {name!r}", weight, Chains().weight(name, table.index))
+    check_sealable(table.sealable, (((row.name, row.id), row.content) for row in table.index.rows_with(b"", KEPT)))
+
+
+def _key(row: Row) -> tuple[bytes, Name, int]:
+    return path_of(row.name), row.name, row.id
+
+
+def _check_leaves(index: RowIndex) -> None:
+    require_same_order("the bounds of the row index", index._bounds, (_key(leaf.row(0)) for leaf in index._leaves[1:]))
+    for leaf in index._leaves:
+        rebuilt = leaf.part(0, len(leaf.names))
+        require_equal("the kept versions of a leaf", leaf.kept, rebuilt.kept)
+        require_equal("the charged bytes of a leaf", leaf.charged_bytes, rebuilt.charged_bytes)
+        require(leaf.newest >= rebuilt.newest, "the row index overlooks a change")
+        require(rebuilt.is_plain or not leaf.is_plain, "the row index overlooks an escape")
+
+
+def _check_order(index: RowIndex) -> None:
+    for row, following in pairwise(index.all_rows()):
+        require(_key(row) < _key(following), f"the rows of {row.name!r} are out of order")
+
+
+def _check_totals(table: VersionTable) -> None:
+    rows = versions = charged_bytes = resident_bytes = digest = 0
+    for row in table.index.all_rows():
+        rows += 1
+        digest += row.version * 256 + row.flags + (row.until << 72)
+        if row.flags & KEPT:
+            versions += 1
+            charged_bytes += row.charged_bytes
+            resident_bytes += version_table._memory_of(row.content)
+    require_equal("the number of rows", table.rows, rows)
+    require_equal("the number of kept versions", table.versions, versions)
+    require_equal("the charged bytes of kept versions", table.charged_bytes, charged_bytes)
+    require_equal("the memory of kept versions", table.resident_bytes, resident_bytes)
+    require_equal("the rows' digest", table.digest, digest)
+
+
+def _check_renamed(table: VersionTable) -> None:
+    renamed: dict[int, list[tuple[int, Name]]] = {}
+    for row in table.index.rows_with(b"", KEPT):
+        if row.flags & HAS_CONTENT and row.size and not row.charged_bytes:
+            renamed.setdefault(row.file().identity, []).append((row.id, row.name))
+    in_order = {identity: sorted(keys) for identity, keys in renamed.items()}
+    require_same_entries("the index of renamed versions", table._renamed.by_identity, in_order)
+
+
+def _check_rules(rules: RuleTable) -> None:
+    prefixes = sorted(rules.by_prefix)
+    require_same_order("the rules' prefixes", rules._prefixes, prefixes)
+    require(set(map(len, prefixes)) <= set(rules._lengths), "the length of a rule's prefix isn't indexed")
+    roots: list[Name] = []
+    for prefix in prefixes:
+        if not roots or not prefix.startswith(roots[-1]):
+            roots.append(prefix)
+    require_same_order("the outermost rules", rules._roots, roots)
