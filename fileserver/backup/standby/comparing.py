@@ -53,8 +53,8 @@ def expires_alike(original: File, copy: File, now_us: int, late_us: int = LATE_U
     """Return whether two files expire at about the same time. A copy that is nearly due mustn't be the first."""
     if not (original.deadline_us and copy.deadline_us):
         return original.deadline_us == copy.deadline_us
-    is_first = original.exptime(now_us) >= 1.5 * copy.exptime(now_us)
-    return -EARLY_US_MAX <= copy.deadline_us - original.deadline_us <= late_us and not is_first
+    expires_much_sooner = original.exptime(now_us) >= 1.5 * copy.exptime(now_us)
+    return -EARLY_US_MAX <= copy.deadline_us - original.deadline_us <= late_us and not expires_much_sooner
 
 
 def is_due(file: File, now_us: int) -> bool:

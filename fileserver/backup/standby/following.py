@@ -9,7 +9,8 @@ There are two ways to recover:
   off. `Standby._retry` merges both, and sends the result.
 * After a *gap*, some changes are unknown: either watch has fallen behind what its cluster remembers, or the target was
   replaced by another cluster. `Standby._compare` then discards both watches, the pending repairs and the unsent files,
-  and starts over with a full comparison. Only files that differ are sent again.
+  and starts over with a full comparison. Only files that differ are sent again. A denied request is
+  treated like a gap, because a watch silently omits the files that its user may not read.
 
 Either way, the report keeps its last position and grows older until `Standby._follow` has caught up. Only a replaced
 target clears it. A replaced *source* isn't recovered from, because the target may hold the only copy of the files.
@@ -168,7 +169,7 @@ class Standby:
         self._reset_watches()
         await self._source.watcher.start()
         await self._drift.start()
-        self.state = State.COMPARING
+        self.state = State.COMPARING  # This leaves `STARTING`: from here on, an outage is waited out.
         originals, copies = await pair.compare("--follow")
 
         # Skip the changes that the comparison includes. Replaying them would take the target back in time.

@@ -19,6 +19,7 @@ from fileserver.model.queries import ReadRange
 _PATCHES_MAX: Final = 512
 """Patches wait in memory for their transaction. Beyond this, files are streamed whole."""
 _COMMANDS_AROUND_PATCHES: Final = 6
+"""At most two checks, a copy and a truncation precede a file's patches. Its attributes and its expiry follow them."""
 
 
 class Step(NamedTuple):

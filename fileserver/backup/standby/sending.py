@@ -133,14 +133,16 @@ class Sender:
         """Read the wanted versions. If one is gone, raise GoneError if ``is_exact``, or else read the latest."""
         source = self._source
         wanted = {name: self.wanted[name] for name in names}
-        whole = {n: it for n, it in wanted.items() if 0 < size_of(it.content) == it.size <= TINY_BYTES_MAX}
+        whole = {name: file for name, file in wanted.items() if _includes_content(file)}
         found = await source.fetch({name: it for name, it in wanted.items() if name not in whole})
         # A version that has been replaced has lost its expiry or its renewals, so only the watch knows them.
         current = await source.look_up(name for name, it in found.items() if it.deadline_us or wanted[name].deadline_us)
         for name, file in found.items():
-            known = current[name] if name in current and current[name].version == file.version else wanted[name]
+            is_current = name in current and current[name].version == file.version
+            known = current[name] if is_current else wanted[name]
             found[name] = file._replace(deadline_us=known.deadline_us)
-        if lost := wanted.keys() - found.keys() - whole.keys():
+        lost = wanted.keys() - found.keys() - whole.keys()
+        if lost:
             if is_exact:
                 raise GoneError(max(wanted[name].version for name in lost) + 1)
             latest = await source.look_up(lost, BLOCK_BYTES)
@@ -277,6 +279,12 @@ class Sender:
         steps = [Step(name, self.wanted[name], []) for name in (*written, *leftovers)]
         await self._commit([steps[0]._replace(commands=[command]), *steps[1:]])
         return True
+
+
+def _includes_content(file: File) -> bool:
+    """Return whether a wanted file needn't be read. For a tiny file, an inventory lists content instead of a digest."""
+    is_tiny = 0 < file.size <= TINY_BYTES_MAX
+    return is_tiny and size_of(file.content) == file.size
 
 
 def _named(steps: Sequence[Step]) -> str:
