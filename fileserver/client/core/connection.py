@@ -52,6 +52,7 @@ _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, End))
 _CLOSING: Final = (BadRequestError, DamagedContentError)
+"""The refusals that explain why a server closes the connection in the middle of a batch."""
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
 """After other errors the server may close the connection."""
 

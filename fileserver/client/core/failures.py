@@ -15,7 +15,7 @@ class AttemptError(Exception):
     importance = 3
     """The error with the highest importance is reported in the end."""
     patience_seconds = math.inf
-    """How long after the first attempt it is worth trying again."""
+    """How long after the first attempt it is worth trying again, if this is the error to report."""
     error: Error | None = None
     """The server's reply, if there is one."""
 
@@ -101,7 +101,7 @@ class OtherClusterError(AttemptError):
 
 
 class LateReplyError(NoReplyError):
-    """A server that works has the request, but hasn't replied."""
+    """The server was silent for too long, although the connection didn't break. It may only be slow."""
 
 
 class BatchCutShortError(AttemptError):

@@ -14,8 +14,8 @@ from typing import Final
 from fileserver.client.core.driver import Driver
 from fileserver.model.commands import RequestId
 
-_RENEWED_SECONDS: Final = 600.0
-"""When to take another name. The cluster forgets a client after an hour, and then refuses its next number."""
+_IDLE_SECONDS_MAX: Final = 600.0
+"""How long a name may go unused. The cluster forgets a client after an hour, and then refuses its next number."""
 _RANDOM_BYTES: Final = 9
 """Enough that no two clients ever have the same name."""
 
@@ -32,7 +32,7 @@ class RequestIds:
         """Return the client and the number of the next change at this position in a batch."""
         now = self._driver.lease_time()
         client, number, last_at = self._last.get(position) or (b"", 0, now)
-        if not number or now > last_at + _RENEWED_SECONDS:
+        if not number or now > last_at + _IDLE_SECONDS_MAX:
             client = urlsafe_b64encode(self._driver.random_bytes(_RANDOM_BYTES))
             number = 0
         self._last[position] = client, number + 1, now

@@ -49,7 +49,9 @@ The second one is for another server with a larger disk, or for a new leader.
 """
 _LAST_ATTEMPT_SECONDS = 1.0
 _LAST_ATTEMPT_FRACTION = 0.1
-"""No attempt begins with less time left than this, or than this fraction of the timeout."""
+"""No attempt begins with less time left than `_LAST_ATTEMPT_SECONDS` or this fraction of the timeout,
+whichever is shorter.
+"""
 
 
 class Patience:
@@ -117,9 +119,9 @@ class Retries:
         """Whether an attempt that failed may have made the change."""
         return self._unsettled is not None
 
-    def extend(self, flow_seconds: float) -> None:
-        """Don't count the time in which content flowed: the timeout is for the time without progress."""
-        self.deadline += flow_seconds
+    def extend(self, progress_seconds: float) -> None:
+        """Don't count time in which content flowed or the queue advanced: the timeout is for time without progress."""
+        self.deadline += progress_seconds
 
     def may_succeed_elsewhere(self, error: ClientError) -> bool:
         """Return whether a refusal may hold only for this server.
@@ -186,7 +188,7 @@ class Retries:
 
     @property
     def _rounds(self) -> int:
-        """How many times every server has failed."""
+        """How many rounds have failed. After redirects, a round needn't have reached every server."""
         return self._failures // len(self.servers)
 
     def _is_hopeless(self, next_start: float) -> bool:

@@ -37,6 +37,7 @@ REPLY_SECONDS: Final = 3.0
 """How long a request may take even if less time is left to wait. Otherwise ``wait_seconds=0`` could never succeed."""
 _POLL_SECONDS: Final = 0.2
 _REFUSALS_MAX: Final = 3
+"""After this many refusals in a row that no rival explains, the error is raised."""
 _HOLDER_BYTES_MAX: Final = 200
 _UNKNOWN_HOLDER: Final = "another client"
 

@@ -85,7 +85,7 @@ class Holding:
             await self._send(self.lock_file.end())
         except (NoSuchFileError, VersionError) as error:
             self.lose(str(error))
-            self.check()
+            self.check()  # This always raises, since the lease has ended.
         except (NotAppliedError, OutcomeUnknownError):
             if self._breaks != self._session.servers.breaks:  # Otherwise the lock will expire.
                 self.check()

@@ -100,7 +100,7 @@ class Feed:
             self.transactions += 1
 
     def skip_to(self, version: int, confirmed_at: float) -> None:
-        """Drop the changes up to a version that the program has read, none of which are later."""
+        """Continue after a version at which the program has read the files. No received change may be newer."""
         self.reset((), version, confirmed_at)
         self.changes.clear()
         self.transactions = 0

@@ -67,7 +67,7 @@ class Watcher:
         """The session's count for the cluster that the feed follows. A ``reset`` comes with each change of it."""
         self.feed: Final = Feed(None if after is None else check_version(after))
         self.is_loaded = True
-        """False while a ``reset`` is due."""
+        """False if the next connection has to start over with a ``reset``, instead of resuming."""
         self.load_seconds = 0.0
         """How long the last successful attempt to load the files took."""
 
