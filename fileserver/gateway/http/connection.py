@@ -45,8 +45,9 @@ class Shared:
     counts: RequestCounts
     ledger: Ledger
     budget: Budget = attrs.field(factory=Budget)
+    """The memory budget, which all ports of a process share."""
     turns: Turns = attrs.field(factory=Turns)
-    """The ports of a process share these two."""
+    """Divides the event loop's time among the connections of all ports."""
     probes: frozenset[bytes] = frozenset()
     """The paths whose requests neither queue nor are refused for lack of room."""
     connections: set[Connection] = attrs.field(factory=set)
@@ -191,9 +192,13 @@ class Connection(asyncio.Protocol):
         await self._shared.turns.pace(self._serve(), self._kind_of_work)
 
     def _kind_of_work(self) -> Phase | None:
-        return None if self._wire.is_probe() else self._wire.phase
+        """Return which queue the task joins when the event loop is busy; None for a probe, which never waits."""
+        if self._wire.is_probe():
+            return None
+        return self._wire.phase
 
     async def _serve(self) -> None:
+        """Answer the requests in order, then report any invalid input behind them, or else wait for more."""
         wire = self._wire
         parser = wire.parser
         try:
