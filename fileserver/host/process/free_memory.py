@@ -176,7 +176,8 @@ def _number_in(path: Path) -> int | None:
 def _lines(path: Path) -> list[str]:
     """Return the lines of a file that not every kernel has."""
     try:
-        return [os.fsdecode(line) for line in path.read_bytes().splitlines()]
+        # The kernel doesn't escape a carriage return in a path, so only a line feed ends a line.
+        return [os.fsdecode(line) for line in path.read_bytes().split(b"\n") if line]
     except FileNotFoundError:
         return []
 

@@ -118,6 +118,11 @@ LAYOUTS = {
         "my groups/a:b/memory.current": str(GIB),
         "my groups/a:b/memory.stat": "",
     },
+    "carriage returns in the names of other mounts": {
+        "proc/self/mountinfo": "1 0 8:1 /data\r /data rw - ext4 /dev/sda1 rw\n2 1 0:9 / /tmp rw - tmpfs none\r rw\n",
+        "sys/fs/cgroup/memory.max": str(2 * GIB),
+        "sys/fs/cgroup/memory.current": str(GIB),
+    },
     "a sandbox without statistics": {
         "proc/self/cgroup": "4:cpu,memory:/\n",
         f"{V1}/memory.limit_in_bytes": str(2 * GIB),
