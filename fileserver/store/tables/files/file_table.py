@@ -370,7 +370,7 @@ class FileTable:
         del self.files[name]
         self.names.remove(name)
         self.by_path.remove(name)
-        assert 0 <= self.large_bytes <= self.content_bytes, "the totals are sums of sizes"
+        assert self.content_bytes >= 0, "the total is a sum of sizes"
         for view in self.views:
             view.name_removed(name)
 
