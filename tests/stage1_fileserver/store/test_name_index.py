@@ -41,7 +41,7 @@ from tests.stage6_speed.counting import lines_run, peak_bytes
 from tests.support.effort import examples
 
 NAMES = [b"a", b"a/", b"a/x", b"a\xff", b"a".ljust(NAME_BYTES_MAX, b"\xff"), b"b", b"s/a", b"s/b"]
-SLOTS_DROPPED = "fileserver.store.tables.history.trimming.SLOTS_DROPPED"
+FORGOTTEN_SLOTS_MIN = "fileserver.store.tables.history.trimming.FORGOTTEN_SLOTS_MIN"
 KEEP = propose(SetRule(b"s/", int(RuleState.KEEPING)))
 
 
@@ -95,7 +95,7 @@ def assert_searches_equal_scans(chance, history):
 @pytest.mark.parametrize("seed", range(examples(12)))
 def test_the_index_changes_no_answer_and_no_state(monkeypatch, seed):
     """The plain store's history never completes a chunk, and its purges search all changes."""
-    monkeypatch.setattr(SLOTS_DROPPED, 3)
+    monkeypatch.setattr(FORGOTTEN_SLOTS_MIN, 3)
     chance = Random(seed)
     limit_bytes, chunk_changes = chance.choice((9000, 40_000)), chance.choice((1, 7, 64))
     indexed, plain = (new_store(History(limit_bytes, changes_min=100)) for _ in range(2))
@@ -185,7 +185,7 @@ def test_a_list_of_versions_ends_where_the_history_begins_by_then(monkeypatch):
 
 @pytest.mark.parametrize("steps", range(1, 5))
 def test_a_list_of_versions_repeats_none_if_the_history_moves_on_meanwhile(monkeypatch, steps):
-    monkeypatch.setattr(SLOTS_DROPPED, 1)
+    monkeypatch.setattr(FORGOTTEN_SLOTS_MIN, 1)
     store = new_store(History(1000, changes_min=8))
     for name in [b"b", b"a", b"b", b"b", b"a", b"a", b"b", b"b"]:
         run(store, write(name, b"x"))
@@ -213,7 +213,7 @@ def test_the_index_holds_no_chunk_that_the_history_has_dropped(monkeypatch):
 def test_the_worst_history_takes_no_more_memory_than_the_manual_says(monkeypatch):
     """The manual says nine times the limit, of which the allocator's rounding takes a part."""
     chunks_of(monkeypatch, 64)
-    monkeypatch.setattr(SLOTS_DROPPED, 3)
+    monkeypatch.setattr(FORGOTTEN_SLOTS_MIN, 3)
     store, author = new_store(History(1 << 17, changes_min=10)), Author(b"c" * 64, 0)
     store.skip_versions()  # Small numbers are shared.
 

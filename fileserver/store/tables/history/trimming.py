@@ -10,6 +10,8 @@ edited  what patches overwrote                 ``limit_bytes / EDITED_SHARE``  t
 small   the changes and their small content    ``limit_bytes``                 the oldest slot's content
 ======  =====================================  ==============================  ============================
 
+The budget for edits also holds at most `EDITED_MAX` lineages.
+
 The first two drop only content, and the changes stay. The third removes changes, in two stages. A slot is first
 *emptied*: it loses its content, the versions that it replaced, and the lineages that no later change refers to. It is
 *forgotten* later, once it is no longer among the last ``changes_min`` changes.
@@ -32,7 +34,7 @@ from fileserver.store.tables.history.slots import OneChange, as_slot
 
 EDITED_MAX: Final = 20_000
 """How many edited lineages are held. One change can drop them all, which takes about 2 microseconds each."""
-SLOTS_DROPPED: Final = 256
+FORGOTTEN_SLOTS_MIN: Final = 256
 """Emptied slots are forgotten in groups of at least this size, because that moves all other slots."""
 TRIMMED_AT_ONCE: Final = 500
 """The ``slots_max`` for callers that can pause."""
@@ -55,10 +57,11 @@ def trim(history: History, clock_us: int, last_version: int = 0, slots_max: int 
         return False
     if lineages.edited_bytes:
         _trim_edited(lineages, limit_bytes // EDITED_SHARE)
-    is_full = history.slots_bytes + lineages.small_bytes > limit_bytes or history.replaced.size_bytes > limit_bytes
-    if is_full and not _trim_small(history, clock_us, slots_max):
+    small_bytes = history.slots_bytes + lineages.small_bytes
+    may_be_full = small_bytes > limit_bytes or history.replaced.size_bytes > limit_bytes
+    if may_be_full and not _trim_small(history, clock_us, slots_max):
         return False
-    if history.emptied_slots >= SLOTS_DROPPED:
+    if history.emptied_slots >= FORGOTTEN_SLOTS_MIN:
         _forget_emptied_slots(history)
     return True
 
@@ -144,7 +147,7 @@ def _forget_emptied_slots(history: History) -> None:
     """Move ``first_version`` past the emptied slots, except those with the last ``changes_min`` changes."""
     first_needed = history.place_of(history.next_version - history.changes_min)
     count = min(history.emptied_slots, first_needed)
-    if count < SLOTS_DROPPED:
+    if count < FORGOTTEN_SLOTS_MIN:
         return
     del history.stored_slots[:count]
     del history.starts[:count]
