@@ -12,6 +12,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
 import attrs
 
 from fileserver.model.contents import Content, size_of
+from fileserver.model.counters import COUNTER_BYTES_MAX
 from fileserver.model.errors import Error
 from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name
 from fileserver.model.users import Author
@@ -100,6 +101,25 @@ class Cas:
     attributes: Attributes = ()
 
 
+@command(97, "write", since=7)
+class WriteKeepingExpiry(Write):
+    """Create or replace a file, and preserve its deadline. A new file never expires.
+
+    This needs a tag of its own, because earlier releases would read `KEEP_EXPTIME` in a `Write` as "never".
+    """
+
+    exptime: Exptime = KEEP_EXPTIME
+    attributes: Attributes = ()
+
+
+@command(98, "cas", since=7)
+class CasKeepingExpiry(Cas):
+    """Write a file if it has the required version, and preserve its deadline. A new file never expires."""
+
+    exptime: Exptime = KEEP_EXPTIME
+    attributes: Attributes = ()
+
+
 @command(3, "delete", needs_memory=False, needs_disk=False)
 class Delete:
     """Delete a file if it has the required version. No file has version 0, so that only tells whether it exists."""
@@ -147,6 +167,24 @@ class Touch:
 
     name: Name
     exptime: Exptime
+
+
+@command(82, "touch", since=7, needs_memory=False, needs_disk=False)
+class TouchVersion(Touch):
+    """Change when a file expires, if it has the required version."""
+
+    if_version: int = ANY_VERSION
+
+
+@command(83, "incr", since=7)
+class AddToCounter:
+    """Add to the signed 64-bit decimal integer in a file. A missing file counts as 0. The result is the new number."""
+
+    name: Name
+    amount: int = 1
+    exptime: Exptime = 0
+    """Applies only if the file is created. An existing file keeps its deadline."""
+    size_max: int = COUNTER_BYTES_MAX
 
 
 @command(6, "check", needs_memory=False, needs_disk=False)
@@ -812,11 +850,15 @@ class RefuseOverQuota:
 TransactionCommand: TypeAlias = (
     Write
     | Cas
+    | WriteKeepingExpiry
+    | CasKeepingExpiry
     | Delete
     | Append
     | Patch
     | Truncate
     | Touch
+    | TouchVersion
+    | AddToCounter
     | Check
     | CheckPrefix
     | CheckTags

@@ -48,6 +48,8 @@ class Reason(Enum):
     BAD_PART_LIST = "list the numbers of one or more parts in ascending order, separated by spaces"
     PART_CHANGED = "a part is missing, or is newer than that revision: list the parts again"
     NOT_A_NUMBER = "the file doesn't contain a number"
+    NOT_A_COUNTER = "the file doesn't contain a signed 64-bit decimal integer: write one, such as 0, or delete the file"
+    COUNTER_OVERFLOW = "the sum doesn't fit into a signed 64-bit integer: add less, or reset the counter with write"
     NUMBER_PASSED = "this client has made its change number {} already; numbers must increase"
     CLIENT_UNKNOWN = "the cluster doesn't remember this client; go on under a new name, from number 1"
     STAGING_LOST = "part of the content was lost; send it again"

@@ -26,7 +26,7 @@ _is_plain: Final = re.compile(rb"[!-~]+").fullmatch
 _is_word: Final = re.compile(rb"[^\s\xff]+").fullmatch
 _SYNTAXES_OF: Final = {
     syntax.kind: [each for each in GRAMMAR.values() if each.kind is syntax.kind] for syntax in GRAMMAR.values()
-}
+} | {syntax.extension.kind: [syntax] for syntax in GRAMMAR.values() if syntax.extension}
 
 
 def encode_request(request: Request) -> list[bytes]:
@@ -141,7 +141,7 @@ def _line(syntax: Syntax, request: Any, once: RequestId | None, content_bytes: i
     number = len(syntax.fields)
     for name, parse, encode, default in reversed(syntax.fields):
         number -= 1
-        value = content_bytes if parse is NUMBYTES.parse else getattr(request, name)
+        value = content_bytes if parse is NUMBYTES.parse else getattr(request, name, default)
         if words or value != default or number < syntax.required:  # Defaults at the end are left out.
             words.append(encode(value))
     words.append(syntax.word)

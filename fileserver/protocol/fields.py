@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from fileserver.model.commands import ANY_VERSION, SAME_LIMIT
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, SAME_LIMIT
+from fileserver.model.counters import COUNTER_MAX, COUNTER_MIN, parse_counter
 from fileserver.model.events import EventKind
 from fileserver.model.file_locks import is_lease
 from fileserver.model.files import (
@@ -31,6 +32,7 @@ NO_SETTINGS: Final = b"none"
 
 _DIGITS_MAX: Final = 30
 _ANY: Final = b"*"
+_KEEP: Final = b"keep"
 _is_ascii_name: Final = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
 is_upload_id: Final = re.compile(rb"[-\w]{1,64}").fullmatch
 
@@ -145,6 +147,19 @@ def _version_or_instant(word: bytes) -> int | At:
     return At(VERSION.parse(word[1:])) if word.startswith(b"@") else int(VERSION.parse(word))
 
 
+def _exptime_or_keep(word: bytes) -> int:
+    if word.lower() == _KEEP:
+        return KEEP_EXPTIME
+    return int(EXPTIME.parse(word))
+
+
+def _amount(word: bytes) -> int:
+    amount = parse_counter(word)
+    if amount is None:
+        raise LineError(f"the amount is not an integer from {COUNTER_MIN} to {COUNTER_MAX}")
+    return amount
+
+
 def _or_star(field: Field, meaning: object) -> Field:
     """Return a field that also accepts ``*``."""
     return Field(
@@ -184,6 +199,8 @@ PART: Final = _number("the number of the part")
 REVISION: Final = _number("the revision")
 SERVER_ID: Final = _number("the id of the server")
 EXPTIME: Final = _number_between(0, MAX_EXPTIME_SECONDS, "the exptime is not a whole number of seconds")
+EXPTIME_OR_KEEP: Final = Field(_exptime_or_keep, lambda exptime: _KEEP if exptime == KEEP_EXPTIME else b"%d" % exptime)
+AMOUNT: Final = Field(_amount)
 REQUEST_NUMBER: Final = _number_between(1, VERSION_MAX, "the number of the change is not a whole number")
 SWITCH: Final = _number_between(0, 1, "the switch is not a whole number")
 BOOLEAN: Final = Field(lambda word: bool(SWITCH.parse(word)))

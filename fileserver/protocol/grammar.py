@@ -6,8 +6,8 @@ docs/reference/requests.md is generated from the grammar, and docs/reference/pro
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
 
 from fileserver.model import admin, commands, queries
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
@@ -24,11 +24,13 @@ from fileserver.model.values import declared_fields
 from fileserver.protocol import requests
 from fileserver.protocol.details import JSON_BYTES_MAX
 from fileserver.protocol.fields import (
+    AMOUNT,
     BOOLEAN,
     CLIENT,
     COUNT,
     DATE,
     EXPTIME,
+    EXPTIME_OR_KEEP,
     FLAGS,
     ID_OR_LATEST,
     IDENTITY,
@@ -71,9 +73,25 @@ TLS_HANDSHAKE: Final = b"\x16\x03"
 """What a client sends first if it expects TLS, for example because of https in a URL."""
 _JOIN_BYTES_MAX: Final = 4096
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
-_may_announce_content: Final = re.compile(rb"[^A-Za-z\x80-\xff]*[0-9]|noreply").fullmatch
-"""Whether content may follow a line that ends in this word: a number, or what memcached's clients add to one."""
+_may_announce_content: Final = re.compile(rb"[^A-Za-z\x80-\xff]*[0-9]|noreply|(?i:keep)").fullmatch
+"""Whether content may follow a line that ends in this word: a number, or what may come after a byte count."""
 _has_control_character: Final = re.compile(rb"[\x00-\x1f\x7f]").search
+
+
+class Extension(NamedTuple):
+    """A subclass that a request stands for if it uses a newer feature. The fields of a released command are frozen."""
+
+    kind: type
+    applies: Callable[[Mapping[str, Any]], bool]
+    """Decides by the values of a parsed line."""
+
+
+def _keeps_expiry(values: Mapping[str, Any]) -> bool:
+    return values.get("exptime") == commands.KEEP_EXPTIME
+
+
+def _names_version(values: Mapping[str, Any]) -> bool:
+    return "if_version" in values
 
 
 class Syntax:
@@ -91,6 +109,7 @@ class Syntax:
         content_bytes_max: int | None = None,
         fixed: Mapping[str, object] | None = None,
         defaults: Mapping[str, object] | None = None,
+        extension: Extension | None = None,
         **fields: Field,
     ) -> None:
         """Declare a request.
@@ -105,14 +124,18 @@ class Syntax:
             content_bytes_max: the limit of its content, if that isn't a file.
             fixed: attributes of ``kind`` that the first word implies.
             defaults: the values of optional fields for which ``kind`` has no default.
+            extension: what replaces ``kind`` for some values.
             fields: the attribute of ``kind`` for each placeholder, in order.
         """
         word, *placeholders = usage.split()
         attributes = declared_fields(kind)
+        if extension is not None:
+            attributes = {**declared_fields(extension.kind), **attributes}
         assert len(placeholders) == len(fields), f"each placeholder needs a field: {usage}"
         self.word: Final = word.encode()
         self.usage: Final = usage
         self.kind: Final = kind
+        self.extension: Final = extension
         self.summary: Final = summary
         self.once: Final = once
         self.flags: Final = flags
@@ -184,7 +207,10 @@ class Syntax:
             if why:
                 return requests.BadRequest(f"these aren't the users and quotas of a backup: {why}", close=False)
         once = values.pop("once", None)
-        command = self.kind(**values)
+        kind = self.kind
+        if self.extension is not None and self.extension.applies(values):
+            kind = self.extension.kind
+        command = kind(**values)
         if self.is_put:
             return put_of(command, once)
         return Proposal((command,), once)
@@ -206,11 +232,13 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
         name=NAME, start=COUNT, length=COUNT, version=VERSION_OR_INSTANT,
         fixed={"with_details": True, "with_identity": True}),
     Syntax("write <name> <numbytes> [<exptime>]", commands.Write, "create or replace a file",
-        name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True, flags=True),
+        name=NAME, content=NUMBYTES, exptime=EXPTIME_OR_KEEP, once=True, flags=True,
+        extension=Extension(commands.WriteKeepingExpiry, _keeps_expiry)),
     Syntax("put-object <name> <numbytes> [<exptime>]", commands.Write,
         name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True, is_put=True),
     Syntax("cas <name> <version> <numbytes> [<exptime>]", commands.Cas, "replace this version; 0: create",
-        name=NAME, if_version=VERSION_OR_ANY, content=NUMBYTES, exptime=EXPTIME, once=True, flags=True),
+        name=NAME, if_version=VERSION_OR_ANY, content=NUMBYTES, exptime=EXPTIME_OR_KEEP, once=True, flags=True,
+        extension=Extension(commands.CasKeepingExpiry, _keeps_expiry)),
     Syntax("append <name> <numbytes> [<exptime>]", commands.Append, "add to a file, or create it",
         name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True),
     Syntax("patch <name> <offset> <numbytes>", commands.Patch, "replace some bytes of a file",
@@ -219,8 +247,11 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
         name=NAME, size=SIZE, once=True),
     Syntax("delete <name> [<version>]", commands.Delete, "delete a file, or this version",
         name=NAME, if_version=VERSION, once=True),
-    Syntax("touch <name> <exptime>", commands.Touch, "change when a file expires",
-        name=NAME, exptime=EXPTIME, once=True),
+    Syntax("touch <name> <exptime> [<version>]", commands.Touch, "change when a file expires",
+        name=NAME, exptime=EXPTIME, if_version=VERSION, once=True,
+        extension=Extension(commands.TouchVersion, _names_version)),
+    Syntax("incr <name> [<by> [<exptime>]]", commands.AddToCounter, "add to a counter, or create it",
+        name=NAME, amount=AMOUNT, exptime=EXPTIME, once=True),
     Syntax("copy <name> <target>", commands.Copy, "copy a file",
         name=NAME, target=NAME, once=True),
     Syntax("rename <name> <target>", commands.Rename, "rename a file",

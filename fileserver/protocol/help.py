@@ -23,7 +23,8 @@ once <client> <number> <change>              make a change once, see below
 <target>    the new name or prefix; a file that is there is replaced
 <numbytes>  size of the content in bytes, without the line end after it
 <exptime>   seconds until the file expires; 0 means never. Without it a file
-            never expires, but append leaves the expiry as it is.
+            never expires, but append leaves the expiry as it is. So do write
+            and cas with the exptime keep. incr applies it only to a new file.
 
 If a reply is lost, the change may have been made or not. To send it again
 safely, begin with a name of your own and a number, one higher each time:
@@ -34,6 +35,7 @@ Replies:
   OK [<version>]                           the change was made
   OK <number of files>                     for the requests that end in -all
   CONTENTS <version> <numbytes> <exptime>  the content is on the next line
+  VALUE <version> <number>                 the counter after incr
   STAT <version> <numbytes> <exptime>
   LIST <numbytes>                          a line for each file follows:
                                            <name> <version> <size> <exptime>

@@ -15,6 +15,7 @@ from fileserver.model import answers, errors, queries
 from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.commands import (
     Aborted,
+    AddToCounter,
     DeleteAll,
     Proposal,
     Purge,
@@ -25,7 +26,7 @@ from fileserver.model.commands import (
     SetLease,
     SetLocks,
 )
-from fileserver.model.contents import Content, Piece, pieces_of, size_of
+from fileserver.model.contents import Content, Piece, bytes_of, pieces_of, size_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.events import Event
 from fileserver.model.file_locks import encode_spans
@@ -107,7 +108,10 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
     if isinstance(result, int):
         has_number = result or proposal.is_transaction or isinstance(proposal.commands[0], _COUNTING)
         return b"OK %d\r\n" % result if has_number else OK
-    if isinstance(result, File):  # The client has reused the number of a request that had such a result.
+    if isinstance(result, File):
+        if not proposal.is_transaction and type(proposal.commands[0]) is AddToCounter:
+            return b"VALUE %d %b\r\n" % (result.version, bytes_of(result.content))
+        # The client has reused the number of a request that had such a result.
         return b"OK %d\r\n" % result.version
     if not isinstance(result, Aborted):
         return encode_error(result)

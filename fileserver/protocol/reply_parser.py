@@ -63,6 +63,14 @@ class Queued:
 
 
 @value
+class Counted:
+    """The reply to `incr`."""
+
+    version: int
+    number: int
+
+
+@value
 class HelpText:
     """The reply to `help`."""
 
@@ -83,7 +91,7 @@ class Streamed:
 
 
 Item: TypeAlias = (
-    int | answers.Answer | answers.StreamItem | Error | AbortedAt | Queued | HelpText | End | Streamed | bytes
+    int | answers.Answer | answers.StreamItem | Error | AbortedAt | Queued | Counted | HelpText | End | Streamed | bytes
 )
 _Steps: TypeAlias = Generator[Item | None, None, T]
 """Yields items, or None if more has to arrive."""
@@ -451,6 +459,7 @@ def _partly_known(version: bytes, date: bytes, _size: bytes, content: bytes) -> 
 
 _FORMS: Final = {
     b"OK": _Form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
+    b"VALUE": _Form(b"VALUE <n> <word>", lambda version, number: Counted(int(version), int(number))),
     b"QUEUED": _Form(b"QUEUED", Queued),
     b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ =<n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),

@@ -22,6 +22,7 @@ from typing import Final
 from fileserver.model.commands import (
     DECLARATIONS,
     Aborted,
+    AddToCounter,
     Append,
     CheckLease,
     Command,
@@ -161,7 +162,9 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
     if state.meter.new_bytes and state.meter.is_enforced and isinstance(result, _RESULTS):
         state.meter.total_bytes += state.meter.new_bytes
     if once is not None and _is_final(result, rights, state.cluster_version):
-        remembered = result.version if isinstance(result, File) else result
+        remembered = result
+        if isinstance(result, File) and type(commands[0]) is not AddToCounter:
+            remembered = result.version  # Only a counter is certain to be small.
         state.clients.record(client, once.number, remembered, state.clock_us)
     return result
 

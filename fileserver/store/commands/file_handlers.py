@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.contents import Content, bytes_of, is_loose, size_of
+from fileserver.model.counters import COUNTER_BYTES_MAX, COUNTER_MAX, COUNTER_MIN, parse_counter
 from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -22,6 +25,8 @@ from fileserver.model.names import is_too_long
 from fileserver.store.commands.changes import Changes
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
+
+_KEEPING_EXPIRY: Final = (commands.WriteKeepingExpiry, commands.CasKeepingExpiry)
 
 
 def require_version(file: File | None, version: int) -> File:
@@ -65,9 +70,48 @@ def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> in
 
 def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
     """Create or replace a file."""
-    deadline_us = changes.deadline_us(command.exptime)
+    if type(command) in _KEEPING_EXPIRY:
+        deadline_us = new_deadline_us(changes.open(command.name), KEEP_EXPTIME, changes)
+    else:
+        deadline_us = changes.deadline_us(command.exptime)
     attributes = changes.overwriting(command.name, command.attributes)
     return changes.write(command.name, command.content, deadline_us, attributes).version
+
+
+def touch(command: commands.Touch, changes: Changes) -> int:
+    """Replace a file's deadline."""
+    if_version = command.if_version if isinstance(command, commands.TouchVersion) else ANY_VERSION
+    file = require_version(changes.open(command.name), if_version)
+    changes.update(command.name, changes.deadline_us(command.exptime), file.attributes)
+    return file.version
+
+
+def add_to_counter(command: commands.AddToCounter, changes: Changes) -> File:
+    """Add to a counter, or create it. Return only its version and content, since the client table keeps the result."""
+    file = changes.open(command.name)
+    if file is None:
+        number = command.amount
+        deadline_us = changes.deadline_us(command.exptime)
+        attributes: Attributes = ()
+    else:
+        number = _counter_in(file) + command.amount
+        deadline_us = file.deadline_us
+        attributes = file.attributes
+    if not COUNTER_MIN <= number <= COUNTER_MAX:
+        raise Refused(Invalid(Reason.COUNTER_OVERFLOW))
+    content = b"%d" % number
+    if len(content) > command.size_max:
+        raise Refused(TOO_LARGE)
+    new = changes.put(command.name, content, deadline_us, attributes)
+    return File(new.version, 0, new.size, content)
+
+
+def _counter_in(file: File) -> int:
+    if file.size <= COUNTER_BYTES_MAX and is_loose(file.content):
+        number = parse_counter(bytes_of(file.content))
+        if number is not None:
+            return number
+    raise Refused(Invalid(Reason.NOT_A_COUNTER))
 
 
 def append(command: commands.Append, changes: Changes) -> int:

@@ -36,9 +36,9 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.Patch() | commands.Truncate():
             return file_handlers.edit(command, changes)
         case commands.Touch():
-            file = require_version(changes.open(command.name), ANY_VERSION)
-            changes.update(command.name, changes.deadline_us(command.exptime), file.attributes)
-            return file.version
+            return file_handlers.touch(command, changes)
+        case commands.AddToCounter():
+            return file_handlers.add_to_counter(command, changes)
         case commands.Check():
             require_version_or_absence(changes.read(command.name), command.if_version)
         case commands.CheckPrefix():

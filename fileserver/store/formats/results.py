@@ -20,7 +20,7 @@ from fileserver.model.files import File, flags_of, with_flags
 from fileserver.store.formats.released.legacy import content_in_result
 
 CONTENT_BYTES_MAX: Final = 20
-"""The length of the greatest result of an `Increment`."""
+"""The length of the longest result of an `Increment` or an `AddToCounter`."""
 
 _CONTENT_GONE: Final = errors.OutcomeUnknown(Reason.CONTENT_GONE)
 _WRONG_VERSION: Final = 2

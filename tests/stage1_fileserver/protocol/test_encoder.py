@@ -38,6 +38,8 @@ _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     **dict.fromkeys((fields.NAME, fields.CLIENT, fields.NEW_USER, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
     **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID, fields.PART, fields.REVISION), _NUMBERS),
     **dict.fromkeys((fields.SECONDS, fields.OFFSET, fields.SIZE), _NUMBERS),
+    fields.EXPTIME_OR_KEEP: st.integers(0, MAX_EXPTIME_SECONDS) | st.just(commands.KEEP_EXPTIME),
+    fields.AMOUNT: st.integers(-(2**63), 2**63 - 1),
     fields.IDENTITY: _NUMBERS,
     fields.LEASE: st.sampled_from([b"!", b"~" * 64]),
     fields.UPLOAD: st.sampled_from([b"a", b"0-_Z", b"x" * 64]),
@@ -77,7 +79,12 @@ def requests(draw: st.DrawFn, syntax: Syntax) -> Request:
         values["content"] = b"quota 1 2 p\n"
     if syntax.is_put:
         return put_of(Write(**values | {"name": b"bucket/" + values["name"]}), once)
-    request: Any = Commit(once) if syntax.kind is Commit else syntax.kind(**values)
+    if syntax.kind is commands.Touch and count == syntax.required:
+        del values["if_version"]
+    kind = syntax.kind
+    if syntax.extension and syntax.extension.applies(values):
+        kind = syntax.extension.kind
+    request: Any = Commit(once) if kind is Commit else kind(**values)
     return Proposal((request,), once) if syntax.kind in commands.DECLARATIONS else request
 
 

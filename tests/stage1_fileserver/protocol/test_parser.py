@@ -167,7 +167,7 @@ RECOVERABLE = [
     (b"stat x y\r\n", "too many"),
     (b"flags x write x 1\r\ny\r\n", "flags"),
     (b"delete x 1 2\r\n", "too many"),
-    (b"touch x 1 2\r\n", "too many"),
+    (b"touch x 1 2 3\r\n", "too many"),
     (b"range x 5\r\n", "missing"),
     (b"range x -5 10\r\n", "first byte"),
     (b"range x 5 z\r\n", "count"),

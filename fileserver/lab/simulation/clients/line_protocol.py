@@ -10,6 +10,7 @@ from fileserver.model.commands import (
     ANY_VERSION,
     DECLARATIONS,
     KEEP_EXPTIME,
+    AddToCounter,
     Append,
     BeginUpload,
     Cas,
@@ -126,6 +127,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"check-unlocked %b" % what.name
         case SetAttributes():
             return b"%b\r\n%bset-attributes %b" % (_with_json(b"attributes", what.attributes), once, what.name)
+        case AddToCounter():
+            return b"%bincr %b %d %d" % (once, what.name, what.amount, what.exptime)
         case Touch():
             return b"%btouch %b %d" % (once, what.name, what.exptime)
         case RenameAll(merges=False):

@@ -151,6 +151,7 @@ REQUESTS = {
 FILE_CHANGES = {
     b"copy": b"copy other conf/b/x",
     b"patch": b"patch other 0 1\r\ny\r\n",
+    b"incr": b"incr counter",
     b"truncate": b"truncate other 0",
     b"rename": b"rename conf/b/c other",
     b"rename-all": b"rename-all conf/ conf/b/x/",
@@ -239,7 +240,7 @@ def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes
     before, request = root.backend.store.state_hash(), FILE_CHANGES[command]
     assert ask(anna, request).startswith(DENIED)
     assert root.backend.store.state_hash() == before
-    assert ask(root, request).startswith(b"OK")
+    assert ask(root, request).startswith(b"VALUE" if request.startswith(b"incr") else b"OK")
 
 
 def test_a_put_has_the_permissions_of_its_transaction(anna: Client, root: Client) -> None:
