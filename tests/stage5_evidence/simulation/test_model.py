@@ -40,6 +40,10 @@ OTHERS = st.one_of(
     st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just(with_flags(5))),
     st.builds(c.Extend, NAMES, CONTENTS, ANY_VERSIONS, LIMITS, st.just(6), st.just(8)),
     st.builds(c.Prepend, NAMES, CONTENTS, ANY_VERSIONS, LIMITS, st.just(3)),
+    st.builds(c.AddToCounter, NAMES, st.sampled_from([1, -9, 2**63 - 1]), EXPTIMES),
+    st.builds(c.WriteKeepingExpiry, NAMES, st.sampled_from([b" -07\n", b"1_0", b"%d" % 2**63])),
+    st.builds(c.CasKeepingExpiry, NAMES, st.just(b"+1"), ANY_VERSIONS),
+    st.builds(c.TouchVersion, NAMES, EXPTIMES, ANY_VERSIONS),
     st.builds(c.Increment, NAMES, st.sampled_from([b"+1", b"-9"])),
     st.builds(c.Fetch, NAMES, EXPTIMES, ANY_VERSIONS, st.just(2)),
     st.builds(c.StagePiece, UPLOADS, st.sampled_from([b"x", b"yz"])),
@@ -90,11 +94,16 @@ def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bo
             model.advance(index, clock_us)
             store.advance(clock_us)
         else:
-            payload = encode(*step.commands, cluster_version=cluster_version, date_us=index)
+            proposals = [each for each in step.commands if is_supported(each, cluster_version)]
+            payload = encode(*proposals, cluster_version=cluster_version, date_us=index)
             results = store.apply(clock_us, step.session, BytesIO(payload))
             expected = [each.version if isinstance(each, File) else each for each in results]
             assert [each.outcome for each in model.apply(index, clock_us, step.session, payload)] == expected
         assert_same(model, store)
+
+
+def is_supported(proposal: Proposal, cluster_version: int) -> bool:
+    return all(c.DECLARATIONS[type(command)].since <= cluster_version for command in proposal.commands)
 
 
 def assert_same(model: FilesModel, store: Store) -> None:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 import attrs
 
 from fileserver.model.files import Attributes, Origin, PackedOrigin, with_flags
 from fileserver.model.lock_marks import LOCK_MARK
+
+COUNTER_RANGE = range(-(2**63), 2**63)
 
 
 @attrs.frozen(slots=True)
@@ -51,6 +55,16 @@ class FileState:
     def is_number(self) -> bool:
         """Whether memcached's clients can add to it."""
         return self.content.isdigit() and len(self.content) <= 20 and int(self.content) < 1 << 64
+
+    @property
+    def counter(self) -> int | None:
+        """The number that ``incr`` adds to; None if the file contains anything else."""
+        if not self.version:
+            return 0
+        is_integer = len(self.content) <= 4096 and re.fullmatch(rb"\s*[-+]?\d+\s*", self.content)
+        if is_integer and int(self.content) in COUNTER_RANGE:
+            return int(self.content)
+        return None
 
     def is_like(self, other: FileState) -> bool:
         """Return whether two files have the same content, flags and attributes."""

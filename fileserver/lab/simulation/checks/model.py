@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.checks.file_state import FileState
+from fileserver.lab.simulation.checks.file_state import COUNTER_RANGE, FileState
 from fileserver.lab.simulation.checks.kept import Effect, Entry, KeptModel
 from fileserver.lab.simulation.checks.leases import LeasesModel
 from fileserver.lab.simulation.checks.requests import (
@@ -542,6 +542,8 @@ class FilesModel:
                 return self._use_identity(index, command)
             case c.Patch() | c.Truncate():
                 return self._edit(index, command)
+            case c.AddToCounter():
+                return self._add_to_counter(index, command)
             case c.CheckPrefix():
                 return self._check_prefix(command)
             case c.Check():
@@ -627,6 +629,19 @@ class FilesModel:
         if not isinstance(command, c.Write | c.Cas):
             new = attrs.evolve(new, made_by=old.identity)
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
+
+    def _add_to_counter(self, index: int, command: c.AddToCounter) -> int | Error:
+        old = self.past[command.name][-1]
+        if old.counter is None:
+            return Invalid(Reason.NOT_A_COUNTER)
+        total = old.counter + command.amount
+        if total not in COUNTER_RANGE:
+            return Invalid(Reason.COUNTER_OVERFLOW)
+        content = b"%d" % total
+        deadline_us = old.deadline_us if old.version else self._deadline(command.exptime)
+        attributes = _after_edit(old.attributes)
+        new = FileState(0, 0, content, deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
+        return self._record(index, EventKind.WRITE, command.name, new, content)
 
     def _edit(self, index: int, command: c.Patch | c.Truncate) -> int | Error:
         old = self.past[command.name][-1]
@@ -1061,7 +1076,7 @@ def _written_by(command: Command) -> tuple[bytes, ...]:
     """Return the names and prefixes that a command needs permission to write."""
     if isinstance(command, (c.Rename, c.RenameAll)):
         return command.name, command.target
-    if isinstance(command, c.SetAttributes | c.Patch | c.Truncate):
+    if isinstance(command, c.SetAttributes | c.Patch | c.Truncate | c.AddToCounter):
         return (command.name,)
     if isinstance(command, c.Copy | c.CopyPart | c.CopyVersion):
         return (command.target,)

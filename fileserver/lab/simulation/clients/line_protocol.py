@@ -33,6 +33,7 @@ from fileserver.model.commands import (
     Revert,
     SetAttributes,
     Touch,
+    TouchVersion,
     TransactionCommand,
     Truncate,
     Write,
@@ -99,6 +100,12 @@ def _encode(what: Operation, once: bytes = b"") -> bytes:
     return _encode_request(what, once)
 
 
+def _exptime_of(command: Write | Cas | Append) -> bytes:
+    if command.exptime != KEEP_EXPTIME:
+        return b" %d" % command.exptime
+    return b"" if isinstance(command, Append) else b" keep"
+
+
 def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one case for each request
     match what:
         case tuple():
@@ -106,10 +113,9 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
         case Write() | Cas() | Append():
             content = bytes_in(what)
             flags = flags_of(getattr(what, "attributes", ()))
-            start = once + (b"flags %d " % flags if flags else b"") + type(what).__name__.lower().encode()
+            start = once + (b"flags %d " % flags if flags else b"") + DECLARATIONS[type(what)].title.encode()
             version = b" %d" % what.if_version if isinstance(what, Cas) else b""
-            exptime = b"" if what.exptime == KEEP_EXPTIME else b" %d" % what.exptime
-            return b"%b %b%b %d%b\r\n%b" % (start, what.name, version, len(content), exptime, content)
+            return b"%b %b%b %d%b\r\n%b" % (start, what.name, version, len(content), _exptime_of(what), content)
         case Patch():
             return b"%bpatch %b %d %d\r\n%b" % (once, what.name, what.offset, len(bytes_in(what)), bytes_in(what))
         case Truncate():
@@ -129,6 +135,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"%b\r\n%bset-attributes %b" % (_with_json(b"attributes", what.attributes), once, what.name)
         case AddToCounter():
             return b"%bincr %b %d %d" % (once, what.name, what.amount, what.exptime)
+        case TouchVersion():
+            return b"%btouch %b %d %d" % (once, what.name, what.exptime, what.if_version)
         case Touch():
             return b"%btouch %b %d" % (once, what.name, what.exptime)
         case RenameAll(merges=False):
