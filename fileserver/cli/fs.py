@@ -10,6 +10,7 @@ import signal
 import sys
 from collections.abc import Callable
 from datetime import datetime
+from functools import wraps
 from typing import Any, Final
 
 import click
@@ -38,7 +39,7 @@ from raftnode.network.tls.files import TlsFiles
 
 SECTIONS: Final = {
     "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info", "share", "mount"),
-    "Single files, for scripts": ("read", "write", "append", "cas", "delete", "touch", "stat", "list", "lock"),
+    "Single files, for scripts": ("read", "write", "append", "cas", "incr", "delete", "touch", "stat", "list", "lock"),
     "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
     "Users and security": ("login", "logout", "users", "quota", "certificates"),
@@ -182,6 +183,9 @@ def main(
 
 NAME = click.argument("name", shell_complete=complete_name)
 FORCE = click.option("--force", is_flag=True, help="Print to a terminal even if the content isn't text.")
+KEEP_EXPIRY: Final = click.option(
+    "--keep-expiry", is_flag=True, help="Preserve the file's expiry. A new file never expires."
+)
 EXPIRES = click.option(
     "--expires",
     type=WholeDuration(min=0),
@@ -246,31 +250,65 @@ def _print_file(client: library.Client, name: str, version: int | None, force: b
     sys.stdout.buffer.flush()
 
 
+def _excludes_expires(command: Callable[..., None]) -> Callable[..., None]:
+    """Refuse --keep-expiry together with --expires, even with 0, before the command reads its input."""
+
+    @wraps(command)
+    def checked(**options: Any) -> None:
+        source = click.get_current_context().get_parameter_source("expires")
+        if options["keep_expiry"] and source is not ParameterSource.DEFAULT:
+            raise click.UsageError("--expires and --keep-expiry can't be combined")
+        command(**options)
+
+    return checked
+
+
 @main.command()
 @NAME
+@_excludes_expires
 @takes_content
 @EXPIRES
+@KEEP_EXPIRY
 @click.pass_obj
-def write(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int) -> None:
+def write(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int, keep_expiry: bool) -> None:
     """Write a file and print its version. Without CONTENT, read it from standard input."""
     with cluster.connected() as client:
-        print(client.write(os.fsencode(name), content, expires_in_seconds=expires))
+        print(client.write(os.fsencode(name), content, expires_in_seconds=expires, keep_expiry=keep_expiry))
         warn_of_odd_name(client, name)
 
 
 @main.command()
 @NAME
 @click.argument("version", type=PlainNumber())
+@_excludes_expires
 @takes_content
 @EXPIRES
+@KEEP_EXPIRY
 @click.pass_obj
-def cas(cluster: ClusterAccess, name: str, version: int, content: bytes | Readable, expires: int) -> None:
+def cas(
+    cluster: ClusterAccess, name: str, version: int, content: bytes | Readable, expires: int, keep_expiry: bool
+) -> None:
     """Write a file only if it has VERSION.
 
     Print the new version. With VERSION 0 the file is written only if it doesn't exist.
     """
     with cluster.connected() as client:
-        print(client.cas(os.fsencode(name), version, content, expires_in_seconds=expires))
+        print(client.cas(os.fsencode(name), version, content, expires_in_seconds=expires, keep_expiry=keep_expiry))
+        warn_of_odd_name(client, name)
+
+
+@main.command()
+@NAME
+@click.option("--by", type=int, default=1, metavar="N", help="The amount to add, which may be negative. Default: 1.")
+@EXPIRES
+@click.pass_obj
+def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
+    """Add to a counter and print the new number.
+
+    A missing file counts as 0. --expires applies only to a new file; an existing one keeps its expiry.
+    """
+    with cluster.connected() as client:
+        print(client.increment(os.fsencode(name), by, expires_in_seconds=expires))
         warn_of_odd_name(client, name)
 
 

@@ -202,9 +202,19 @@ def _not_negative(field: Field, number: int) -> int:
 
 
 def write_command(
-    name: bytes | str, content: Content, expires_in_seconds: Seconds, attributes: Mapping[str, str] | None = None
+    name: bytes | str,
+    content: Content,
+    expires_in_seconds: Seconds | None,
+    attributes: Mapping[str, str] | None = None,
+    *,
+    keep_expiry: bool = False,
 ) -> commands.Write:
     """Return the command that creates or replaces a file."""
+    if keep_expiry:
+        _refuse_expiry(expires_in_seconds)
+        return commands.WriteKeepingExpiry(
+            encode_name(name), encode_content(content), attributes=encode_attributes(attributes)
+        )
     return commands.Write(
         encode_name(name),
         encode_content(content),
@@ -217,12 +227,19 @@ def cas_command(
     name: bytes | str,
     version: int,
     content: Content,
-    expires_in_seconds: Seconds,
+    expires_in_seconds: Seconds | None,
     attributes: Mapping[str, str] | None = None,
+    *,
+    keep_expiry: bool = False,
 ) -> commands.Cas:
     """Return the command that replaces a version of a file."""
     encoded = encode_name(name)
     if_version = check_version(version)
+    if keep_expiry:
+        _refuse_expiry(expires_in_seconds)
+        return commands.CasKeepingExpiry(
+            encoded, encode_content(content), if_version, attributes=encode_attributes(attributes)
+        )
     return commands.Cas(
         encoded,
         encode_content(content),
@@ -230,6 +247,16 @@ def cas_command(
         check_seconds(expires_in_seconds or 0),
         encode_attributes(attributes) if attributes else (),
     )
+
+
+def _refuse_expiry(expires_in_seconds: Seconds | None) -> None:
+    if expires_in_seconds:
+        raise ValueError(f"pass either keep_expiry or expires_in_seconds={expires_in_seconds!r}, not both")
+
+
+def increment_command(name: bytes | str, by: int, expires_in_seconds: Seconds | None) -> commands.AddToCounter:
+    """Return the command that adds to a counter."""
+    return commands.AddToCounter(encode_name(name), whole_number("by", by), check_seconds(expires_in_seconds or 0))
 
 
 def append_command(name: bytes | str, content: Content, expires_in_seconds: Seconds | None) -> commands.Append:
@@ -254,8 +281,10 @@ def delete_command(name: bytes | str, version: int | None) -> commands.Delete:
     return commands.Delete(encode_name(name), commands.ANY_VERSION if version is None else check_version(version))
 
 
-def touch_command(name: bytes | str, expires_in_seconds: Seconds) -> commands.Touch:
+def touch_command(name: bytes | str, expires_in_seconds: Seconds, version: int | None = None) -> commands.Touch:
     """Return the command that sets when a file expires."""
+    if version is not None:
+        return commands.TouchVersion(encode_name(name), check_seconds(expires_in_seconds), check_version(version))
     return commands.Touch(encode_name(name), check_seconds(expires_in_seconds))
 
 

@@ -166,14 +166,22 @@ class Client:
         name: bytes | str,
         content: Content | Readable,
         *,
-        expires_in_seconds: Seconds = 0,
+        expires_in_seconds: Seconds | None = 0,
+        keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Create or replace a file and return its version.
 
         Here and in `cas` and `append`, the content can be a binary file object, which is sent in constant memory.
+
+        Here and in `cas`, ``keep_expiry`` preserves the file's exact deadline, and a new file never expires. Combining
+        it with ``expires_in_seconds`` raises ValueError.
         """
-        return run(self._core.write(name, content, expires_in_seconds=expires_in_seconds, attributes=attributes))
+        return run(
+            self._core.write(
+                name, content, expires_in_seconds=expires_in_seconds, keep_expiry=keep_expiry, attributes=attributes
+            )
+        )
 
     def cas(
         self,
@@ -181,7 +189,8 @@ class Client:
         version: int,
         content: Content | Readable,
         *,
-        expires_in_seconds: Seconds = 0,
+        expires_in_seconds: Seconds | None = 0,
+        keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file.
@@ -190,7 +199,26 @@ class Client:
             VersionError: the file has another version.
             NoSuchFileError: there is no file, and ``version`` isn't 0.
         """
-        return run(self._core.cas(name, version, content, expires_in_seconds=expires_in_seconds, attributes=attributes))
+        return run(
+            self._core.cas(
+                name,
+                version,
+                content,
+                expires_in_seconds=expires_in_seconds,
+                keep_expiry=keep_expiry,
+                attributes=attributes,
+            )
+        )
+
+    def increment(self, name: bytes | str, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
+        """Add to a counter, and return the new number. ``by`` may be negative.
+
+        A missing file counts as 0 and gets the expiry. An existing file keeps its deadline.
+
+        Raises:
+            BadRequestError: the content or the sum isn't a signed 64-bit decimal integer.
+        """
+        return run(self._core.increment(name, by, expires_in_seconds=expires_in_seconds))
 
     def append(
         self,
@@ -230,9 +258,14 @@ class Client:
         """
         run(self._core.delete(name, version))
 
-    def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
-        """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
-        return run(self._core.touch(name, expires_in_seconds))
+    def touch(self, name: bytes | str, expires_in_seconds: Seconds, *, version: int | None = None) -> int:
+        """Set when a file expires, 0 for never, and return its version; with ``version``, only if the file has it.
+
+        Raises:
+            VersionError: the file has another version.
+            NoSuchFileError: there is no such file.
+        """
+        return run(self._core.touch(name, expires_in_seconds, version=version))
 
     def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> int:
         """Change some attributes of a file, and return its new version. Raises NoSuchFileError.

@@ -26,6 +26,7 @@ from fileserver.client.arguments import (
     encode_content,
     encode_name,
     encode_prefix,
+    increment_command,
     keep_command,
     patch_command,
     touch_command,
@@ -36,7 +37,8 @@ from fileserver.client.arguments import (
 from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session
-from fileserver.client.errors import GoneError, NoSuchFileError, VersionError
+from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
+from fileserver.client.features import raise_if_unsupported
 from fileserver.client.history.past import (
     explaining_gaps,
     find_instant,
@@ -86,6 +88,7 @@ from fileserver.model.files import MICROSECONDS, VERSION_MAX
 from fileserver.model.keeping.kept import At, RuleState
 from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Log, Read, ReadRange, Stat
 from fileserver.model.values import replace
+from fileserver.protocol.reply_parser import Counted
 
 T = TypeVar("T")
 _FileQuery = TypeVar("_FileQuery", bound=Read | ReadRange | Info)
@@ -162,15 +165,17 @@ class Operations:
         name: bytes | str,
         content: Content | Readable,
         *,
-        expires_in_seconds: Seconds = 0,
+        expires_in_seconds: Seconds | None = 0,
+        keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Create or replace a file and return its version."""
-        if type(content) is bytes:  # The most frequent change saves two calls.
+        if type(content) is bytes and not keep_expiry:  # The most frequent change saves two calls.
             return expect(
                 int, await self.session.call(Proposal((write_command(name, content, expires_in_seconds, attributes),)))
             )
-        return await self._put(write_command(name, _inline(content), expires_in_seconds, attributes), content)
+        command = write_command(name, _inline(content), expires_in_seconds, attributes, keep_expiry=keep_expiry)
+        return await self._put(command, content)
 
     async def cas(
         self,
@@ -178,11 +183,18 @@ class Operations:
         version: int,
         content: Content | Readable,
         *,
-        expires_in_seconds: Seconds = 0,
+        expires_in_seconds: Seconds | None = 0,
+        keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file."""
-        return await self._put(cas_command(name, version, _inline(content), expires_in_seconds, attributes), content)
+        command = cas_command(name, version, _inline(content), expires_in_seconds, attributes, keep_expiry=keep_expiry)
+        return await self._put(command, content)
+
+    async def increment(self, name: bytes | str, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
+        """Add to a counter, and return the new number. The expiry applies only if this creates the file."""
+        command = increment_command(name, by, expires_in_seconds)
+        return expect(Counted, await self.session.call(Proposal((command,)))).number
 
     async def append(
         self,
@@ -206,9 +218,9 @@ class Operations:
         """Delete a file; with ``version``, only if the file has it."""
         await self.session.call(Proposal((delete_command(name, version),)))
 
-    async def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
-        """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
-        return await self._change(touch_command(name, expires_in_seconds))
+    async def touch(self, name: bytes | str, expires_in_seconds: Seconds, *, version: int | None = None) -> int:
+        """Set when a file expires, 0 for never, and return its version; with ``version``, only if the file has it."""
+        return await self._change(touch_command(name, expires_in_seconds, version))
 
     async def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> int:
         """Change some attributes of a file, and return its new version. Raises NoSuchFileError."""
@@ -427,13 +439,21 @@ class Operations:
 
     async def _change(self, command: Command) -> int:
         """Send a command whose result is a number."""
-        return expect(int, await self.session.call(Proposal((command,))))
+        try:
+            return expect(int, await self.session.call(Proposal((command,))))
+        except BadRequestError as refusal:
+            await raise_if_unsupported(self.session, (command,), refusal)
+            raise
 
     async def _put(self, command: Write | Cas | Append | Patch, content: Content | Readable) -> int:
         """Send a command that has content, and return the file's version."""
-        if _is_file(content):
+        if not _is_file(content):
+            return await self._change(command)
+        try:
             return expect(int, await upload(self.session, command, content))
-        return await self._change(command)
+        except BadRequestError as refusal:
+            await raise_if_unsupported(self.session, (command,), refusal)
+            raise
 
 
 def _is_file(content: object) -> TypeGuard[Readable]:

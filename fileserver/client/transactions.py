@@ -14,6 +14,7 @@ from fileserver.client.arguments import (
     copy_command,
     delete_command,
     encode_name,
+    increment_command,
     patch_command,
     touch_command,
     truncate_command,
@@ -22,6 +23,8 @@ from fileserver.client.arguments import (
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
+from fileserver.client.errors import BadRequestError
+from fileserver.client.features import raise_if_unsupported
 from fileserver.model.commands import (
     Check,
     CheckIdentity,
@@ -57,8 +60,13 @@ class _Changes:
 
     async def _end(self, error: BaseException | None) -> None:
         commands, self._commands = self._commands, None
-        if commands and error is None:
+        if not commands or error is not None:
+            return
+        try:
             self.version = expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
+        except BadRequestError as refusal:
+            await raise_if_unsupported(self._session, commands, refusal)
+            raise
 
     def check(self, name: bytes | str, version: int) -> None:
         """Require that a file has this version; 0 means that it doesn't exist."""
@@ -77,11 +85,12 @@ class _Changes:
         name: bytes | str,
         content: Content,
         *,
-        expires_in_seconds: Seconds = 0,
+        expires_in_seconds: Seconds | None = 0,
+        keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> None:
         """Create or replace a file."""
-        self._add(write_command(name, content, expires_in_seconds, attributes))
+        self._add(write_command(name, content, expires_in_seconds, attributes, keep_expiry=keep_expiry))
 
     def cas(
         self,
@@ -89,11 +98,16 @@ class _Changes:
         version: int,
         content: Content,
         *,
-        expires_in_seconds: Seconds = 0,
+        expires_in_seconds: Seconds | None = 0,
+        keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> None:
         """Replace a file, and require that it has this version; 0 means that it doesn't exist."""
-        self._add(cas_command(name, version, content, expires_in_seconds, attributes))
+        self._add(cas_command(name, version, content, expires_in_seconds, attributes, keep_expiry=keep_expiry))
+
+    def increment(self, name: bytes | str, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> None:
+        """Add to a counter. The expiry applies only if this creates the file."""
+        self._add(increment_command(name, by, expires_in_seconds))
 
     def append(self, name: bytes | str, content: Content, *, expires_in_seconds: Seconds | None = None) -> None:
         """Add to the end of a file. Without ``expires_in_seconds`` its expiry stays the same."""
@@ -111,9 +125,9 @@ class _Changes:
         """Delete a file, and require that it exists; with ``version``, that it has this one."""
         self._add(delete_command(name, version))
 
-    def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> None:
-        """Set when a file expires, 0 for never, and require that it exists."""
-        self._add(touch_command(name, expires_in_seconds))
+    def touch(self, name: bytes | str, expires_in_seconds: Seconds, *, version: int | None = None) -> None:
+        """Set when a file expires, 0 for never, and require that it exists; with ``version``, that it has this one."""
+        self._add(touch_command(name, expires_in_seconds, version))
 
     def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> None:
         """Change some attributes of a file, and require that it exists. An empty value removes its key."""
