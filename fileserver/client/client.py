@@ -349,13 +349,25 @@ class Client:
         """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
         return run(self._core.list(prefix, after=after, limit=limit, at=at, skip_unknown=skip_unknown))
 
-    def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
+    def update(
+        self,
+        name: bytes | str,
+        function: Callable[[bytes], Content],
+        *,
+        create: bool = True,
+        expires_in_seconds: Seconds | None = 0,
+    ) -> int:
         """Replace a file's content with the function's result for it, and return the new version.
 
-        The function gets ``b""`` if there is no such file. It is called again if somebody else changes the file
-        meanwhile. Its attributes stay, except for ``mtime`` and checksums. So does its expiry, to within a second.
+        The function is called again if another writer changes the file meanwhile. The file keeps its deadline, and its
+        attributes except for ``mtime`` and checksums. If there is no such file, the function gets ``b""``, and the new
+        file gets ``expires_in_seconds``.
+
+        Raises:
+            NoSuchFileError: there is no such file, and ``create`` is false.
+            NotAppliedError: the update kept losing to other writers for the client's timeout.
         """
-        return run(self._core.update(name, function))
+        return run(self._core.update(name, function, create=create, expires_in_seconds=expires_in_seconds))
 
     def log(
         self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from itertools import starmap
@@ -19,11 +18,11 @@ from fileserver.client.arguments import (
     attributes_command,
     cas_command,
     check_count,
+    check_seconds,
     check_version,
     copy_command,
     delete_command,
     encode_client,
-    encode_content,
     encode_name,
     encode_prefix,
     increment_command,
@@ -37,7 +36,7 @@ from fileserver.client.arguments import (
 from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
+from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError
 from fileserver.client.features import raise_if_unsupported
 from fileserver.client.history.past import (
     explaining_gaps,
@@ -64,6 +63,7 @@ from fileserver.client.results import (
 from fileserver.client.streaming.local_file import Readable, Writable
 from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.streaming.transfers import download, upload
+from fileserver.client.updates.updater import Updater
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.answers import Contents, Details, EventPage, Excerpt, Metadata, Status
@@ -71,7 +71,6 @@ from fileserver.model.commands import (
     ANY_VERSION,
     Append,
     Cas,
-    Check,
     Checkpoint,
     Command,
     DeleteAll,
@@ -83,7 +82,7 @@ from fileserver.model.commands import (
     SetRule,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
 from fileserver.model.keeping.kept import At, RuleState
 from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Log, Read, ReadRange, Stat
@@ -101,6 +100,7 @@ class Operations:
     def __init__(self, session: Session) -> None:
         self.session: Final = session
         """The level below these methods: it takes the model's requests, and streams replies."""
+        self._updater: Final = Updater(session)
 
     async def close(self) -> None:
         """Close all idle connections. A later request opens a new one."""
@@ -291,24 +291,17 @@ class Operations:
             for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit, at, skip_unknown)
         )
 
-    async def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
+    async def update(
+        self,
+        name: bytes | str,
+        function: Callable[[bytes], Content],
+        *,
+        create: bool = True,
+        expires_in_seconds: Seconds | None = 0,
+    ) -> int:
         """Replace a file's content with the function's result for it, and return the new version."""
-        while True:
-            try:
-                file = await self._read_with_attributes(encode_name(name))
-            except NoSuchFileError:
-                file = files.File(0, 0, 0, b"")
-            content = function(bytes_of(file.content))
-            seconds = file.exptime(0)
-            attributes = dict(files.after_edit(file.attributes))
-            with suppress(VersionError, NoSuchFileError):
-                # `cas` rounds the time to live up, so a counter that changes every second would never expire.
-                if seconds:
-                    encoded = encode_content(content)
-                    if file.size <= len(encoded) <= PIECE_BYTES:
-                        commands = Check(encode_name(name), file.version), patch_command(name, 0, encoded)
-                        return expect(int, await self.session.call(Proposal(commands, is_transaction=True)))
-                return await self.cas(name, file.version, content, expires_in_seconds=seconds, attributes=attributes)
+        exptime = check_seconds(expires_in_seconds or 0)
+        return await self._updater.update(encode_name(name), function, create=create, exptime=exptime)
 
     async def log(
         self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None
@@ -432,10 +425,6 @@ class Operations:
         from fileserver.client.history.purging import purge_fully  # noqa: PLC0415 - few need it
 
         return await purge_fully(command, self.session.call, self._change)
-
-    async def _read_with_attributes(self, name: bytes) -> files.File:
-        whole = expect(Excerpt, await self.session.call(ReadRange(name, 0, VERSION_MAX, with_details=True)))
-        return whole.file._replace(content=whole.content)
 
     async def _change(self, command: Command) -> int:
         """Send a command whose result is a number."""

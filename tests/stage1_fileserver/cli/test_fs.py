@@ -227,3 +227,14 @@ def test_fs_names_the_option_for_a_certificate_that_cannot_be_used(alone: Addres
     assert (done.returncode, one_line(done)) == (2, f"--ca: {tmp_path}/ca.pem: No such file or directory")
     done = invoke("fs", "--servers", str(alone), "--key", "x", "read", "x")
     assert (done.returncode, "--key needs --cert" in done.stderr.decode()) == (2, True)
+
+
+@pytest.mark.full
+def test_counting_and_keeping_the_expiry(fs: Run) -> None:
+    assert fs("incr", "counted", "--expires", "1h").stdout == b"1\n"
+    assert fs("incr", "counted", "--by", "-3", "--expires", "1d").stdout == b"-2\n"
+    version = fs("write", "counted", "7", "--keep-expiry").stdout.decode().strip()
+    assert fs("cas", "counted", version, "text", "--keep-expiry").returncode == 0
+    assert b"64-bit" in fs("incr", "counted").stderr
+    assert b"can't be combined" in fs("write", "counted", "--keep-expiry", "--expires", "0").stderr
+    assert 3000 < int(fs("stat", "counted").stdout.split()[2]) <= 3600
