@@ -7,7 +7,7 @@ from datetime import timedelta
 from functools import partial
 from itertools import starmap
 from mmap import mmap
-from typing import Any, Final, TypeGuard, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeGuard, TypeVar, cast
 
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
@@ -35,9 +35,8 @@ from fileserver.client.arguments import (
 )
 from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
-from fileserver.client.core.session import Session
+from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError
-from fileserver.client.features import raise_if_unsupported
 from fileserver.client.history.past import (
     explaining_gaps,
     find_instant,
@@ -63,7 +62,6 @@ from fileserver.client.results import (
 from fileserver.client.streaming.local_file import Readable, Writable
 from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.streaming.transfers import download, upload
-from fileserver.client.updates.updater import Updater
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.answers import Contents, Details, EventPage, Excerpt, Metadata, Status
@@ -89,6 +87,9 @@ from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, List
 from fileserver.model.values import replace
 from fileserver.protocol.reply_parser import Counted
 
+if TYPE_CHECKING:
+    from fileserver.client.updates.updater import Updater
+
 T = TypeVar("T")
 _FileQuery = TypeVar("_FileQuery", bound=Read | ReadRange | Info)
 PAGE_FILES: Final = 1000
@@ -100,7 +101,7 @@ class Operations:
     def __init__(self, session: Session) -> None:
         self.session: Final = session
         """The level below these methods: it takes the model's requests, and streams replies."""
-        self._updater: Final = Updater(session)
+        self._updater: Updater | None = None
 
     async def close(self) -> None:
         """Close all idle connections. A later request opens a new one."""
@@ -300,6 +301,10 @@ class Operations:
         expires_in_seconds: Seconds | None = 0,
     ) -> int:
         """Replace a file's content with the function's result for it, and return the new version."""
+        from fileserver.client.updates.updater import Updater  # noqa: PLC0415 - it takes time, and few need it
+
+        if self._updater is None:
+            self._updater = Updater(self.session)
         exptime = check_seconds(expires_in_seconds or 0)
         return await self._updater.update(encode_name(name), function, create=create, exptime=exptime)
 

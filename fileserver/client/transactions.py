@@ -22,9 +22,8 @@ from fileserver.client.arguments import (
 )
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
-from fileserver.client.core.session import Session
+from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError
-from fileserver.client.features import raise_if_unsupported
 from fileserver.model.commands import (
     Check,
     CheckIdentity,

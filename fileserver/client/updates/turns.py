@@ -72,7 +72,7 @@ class Turn:
                 return
 
 
-class Turns:
+class UpdateQueues:
     """The queues of one client. A queue exists only while it contains an update."""
 
     def __init__(self, driver: Driver, timeout_seconds: float) -> None:

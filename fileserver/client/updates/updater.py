@@ -11,7 +11,7 @@ from fileserver.client.arguments import Content, encode_content
 from fileserver.client.core.messages import expect, status_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, NotAppliedError, VersionError
-from fileserver.client.updates.turns import Turns, call_function
+from fileserver.client.updates.turns import UpdateQueues, call_function
 from fileserver.model.answers import Excerpt, Metadata
 from fileserver.model.commands import Cas, CasKeepingExpiry, Check, Command, Patch, Proposal
 from fileserver.model.contents import PIECE_BYTES, bytes_of
@@ -38,7 +38,7 @@ class Updater:
     def __init__(self, session: Session) -> None:
         self._session: Final = session
         self._driver: Final = session.driver
-        self._turns: Final = Turns(session.driver, session.timeout_seconds)
+        self._queues: Final = UpdateQueues(session.driver, session.timeout_seconds)
         self._cluster_version = 0
         self._version_expires_at = -math.inf
         self._version_replacements = 0
@@ -47,7 +47,7 @@ class Updater:
         """Return the file's new version. ``exptime`` applies only to a new file."""
         timeout_seconds = self._session.timeout_seconds
         conflicts = 0
-        with self._turns.join(name) as turn:
+        with self._queues.join(name) as turn:
             # Always retry once: a slow function or a failover may have used up the time before the first conflict.
             while conflicts < 2 or turn.seconds_without_progress < timeout_seconds:
                 await turn.wait()
