@@ -235,6 +235,10 @@ class Writer:
                 for entry, _ in steps:
                     self._report.changed("put", path_of(entry.name), entry.file.size)
                 return
+            unchanged = self._without_outdated(steps)
+            if len(unchanged) < len(steps):
+                self._write_all(unchanged)
+                return
         if len(steps) > 1:
             self._write_all(steps[: len(steps) // 2])
             self._write_all(steps[len(steps) // 2 :])
@@ -246,6 +250,18 @@ class Writer:
                 self._refused(entry.name, error)
             else:
                 self._report.changed("put", path_of(entry.name), entry.file.size)
+
+    def _without_outdated(self, steps: Sequence[_Step]) -> list[_Step]:
+        """Report the files that have changed or expired since they were compared, and return the other steps."""
+        replies = self._ask([Info(step.entry.name) for step in steps])
+        unchanged = []
+        for step, reply in zip(steps, replies, strict=True):
+            version = expect(Details, reply).file.version if reply else 0
+            if version == step.command.if_version:
+                unchanged.append(step)
+            else:
+                self._report_outdated(step.entry.name)
+        return unchanged
 
     def _write(self, step: _Step) -> None:
         entry = step.entry
@@ -277,15 +293,18 @@ class Writer:
         if isinstance(error, DamagedContent):
             self._fail(name, _DAMAGED.format(error))
         elif isinstance(error, NoSuchFileError | VersionError):
-            if self._overwrites:
-                self._fail(name, "it wasn't replaced, because somebody has just changed it")
-            else:
-                self._report.skipped(path_of(name))
+            self._report_outdated(name)
         elif isinstance(error, DeniedError) or error.reason in _FULL:
             with naming(name.decode(errors="replace")):
                 raise error
         else:
             self._fail(name, str(error))
+
+    def _report_outdated(self, name: Name) -> None:
+        if self._overwrites:
+            self._fail(name, "it wasn't replaced, because somebody has just changed it")
+        else:
+            self._report.skipped(path_of(name))
 
     def _fail(self, name: Name, why: str) -> None:
         self._report.failed(path_of(name), why)

@@ -150,6 +150,37 @@ class Session:
             call.transfer = partial(_send_all, call, commands, self.name)
         return await self.perform(call)
 
+    async def change_each(self, commands: Sequence[Command]) -> list[ClientError | None]:
+        """Make small, independent changes exactly once each, and return the error of each, if any.
+
+        They are sent together, so they share log entries. Unlike in a transaction, a refusal affects only one.
+        """
+        calls = [Call(Proposal((command,), author=self._author)) for command in commands]
+        policy = Retries if self._retry else OnlyAttempt
+        for call in calls:
+            call.needs_identity = call.needs_identity and bool(self._retry)
+            call.retries = policy(
+                self.driver, self.servers.addresses, self.timeout_seconds, self._patience, call.is_long
+            )
+        errors: list[ClientError | None] = [None] * len(calls)
+        pending = dict(enumerate(calls))
+        while pending:
+            batch = [*pending.values()]
+            await self.attempt(batch, batch[0].retries)
+            pauses = {}
+            for position, call in pending.items():
+                if call.error is None:
+                    continue
+                try:
+                    pauses[position] = self._next_pause(_retryable_failure(call.error, call), call.retries)
+                except ClientError as error:
+                    errors[position] = error
+                call.error = None
+            pending = {position: calls[position] for position in pauses}
+            if pending:
+                await self.driver.sleep(max(pauses.values()))
+        return errors
+
     async def ask_all(self, queries: Sequence[Query]) -> list[Reply | ClientError]:
         """Return the reply to each query or its refusal, without waiting for each. Raises NotAppliedError."""
         outcomes: list[Reply | ClientError] = []
@@ -277,14 +308,16 @@ class Session:
 
     async def _pause_or_give_up(self, failure: AttemptError, retries: Retries) -> None:
         """Wait until the next attempt is due. Raise ClientError if there won't be one."""
+        await self.driver.sleep(self._next_pause(failure, retries))
+
+    def _next_pause(self, failure: AttemptError, retries: Retries) -> float:
         is_final = False
         if callable(self._retry) and failure.error is not None:
             is_final = not self._retry(failure.error)
         if failure.redirect is not None and self._retry and not is_final:
             self.servers.learn_redirect(failure.redirect)
         retries.servers = self.servers.addresses
-        pause_seconds = retries.pause_after(failure, is_final=is_final)
-        await self.driver.sleep(pause_seconds)
+        return retries.pause_after(failure, is_final=is_final)
 
     def _release(self, connection: Connection | None, calls: Sequence[Call]) -> None:
         """Keep a connection after an attempt, or close it and prefer other servers."""

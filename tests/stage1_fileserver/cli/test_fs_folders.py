@@ -9,6 +9,7 @@ import pytest
 
 from fileserver.cli import fs as program
 from fileserver.client import Client, name_of
+from fileserver.client.core.connection import Connection
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
 from tests.support.programs import one_line
 
@@ -235,3 +236,29 @@ def test_revert_to_a_version_without_a_mode_leaves_a_private_file_private(fs, cl
     assert fs("revert", "key", "--version", str(version)).returncode == 0
     assert client.info("key").attributes == {"content-type": "text/plain", "mode": "33152", "uid": "7"}
     assert 900 < client.info("key").expires_in_seconds <= 1000
+
+
+@pytest.mark.parametrize(
+    ("command", "left", "made"), [("rm -r big", 0, 0), ("mv big to", 0, 5400), ("cp -r big to", 5400, 5400)]
+)
+def test_files_that_keep_vanishing_cost_few_log_entries(fs, client, monkeypatch, command, left, made):
+    fill(client, "big/", 6000)
+    doomed = {each.name for each in client.list("big/")[::10]}
+    exchange = Connection.exchange
+
+    def delete_first(connection, calls, *seconds):
+        named = {each.name for call in calls for each in getattr(call.request, "commands", ())}
+        vanishing = doomed & named
+        doomed.difference_update(vanishing)
+        with client.transaction() as transaction:
+            for name in vanishing:
+                transaction.delete(name)
+        return exchange(connection, calls, *seconds)
+
+    monkeypatch.setattr(Connection, "exchange", delete_first)
+    before = client.status()["last_index"]
+    assert fs(*command.split()).returncode == 0
+    assert not doomed
+    assert client.status()["last_index"] - before < 50
+    assert len(client.list("big/")) == left
+    assert len(client.list("to/")) == made

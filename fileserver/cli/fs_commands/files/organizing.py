@@ -25,7 +25,7 @@ from fileserver.client import BadRequestError, Client, ClientError, DeniedError,
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete, Proposal, Rename
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
 
@@ -275,6 +275,7 @@ class _Job:
         self._is_dry_run: Final = is_dry_run
         self._as_json: Final = as_json
         self._may_be_missing = False
+        self._are_files_vanishing = False
         self._done: Final[list[tuple[bytes, bytes]]] = []
         self._exit_status = Exit.OK
 
@@ -325,26 +326,33 @@ class _Job:
 
     def _change(self, pairs: Sequence[tuple[bytes, bytes]]) -> bool:
         """Change files, except for those that have gone since they were listed. Return whether there were any."""
-        try:
-            with self._client.transaction() as transaction:
-                for name, new in pairs:
-                    match self._action:
-                        case "delete":
-                            transaction.delete(name)
-                        case "move":
-                            transaction.rename(name, new)
-                        case "copy":
-                            transaction.copy(name, new)
-        except NoSuchFileError:
-            if len(pairs) <= 1:
+        commands = tuple(self._command_for(name, new) for name, new in pairs)
+        session = self._client.session
+        if not self._are_files_vanishing:
+            with suppress(NoSuchFileError):
+                run(session.call(Proposal(commands, is_transaction=True)))
+                self._done.extend(pairs)
+                return True
+            if len(pairs) == 1:
                 return False
-            # Bisect until each missing file is alone.
-            half = len(pairs) // 2
-            changed_first = self._change(pairs[:half])
-            changed_second = self._change(pairs[half:])
-            return changed_first or changed_second
-        self._done.extend(pairs)
-        return True
+            # One missing file aborts a whole transaction, and more may expire before each further attempt.
+            self._are_files_vanishing = True
+        errors = run(session.change_each(commands))
+        changed = [pair for pair, error in zip(pairs, errors, strict=True) if error is None]
+        self._done.extend(changed)
+        for error in errors:
+            if error is not None and not isinstance(error, NoSuchFileError):
+                raise error
+        return bool(changed)
+
+    def _command_for(self, name: bytes, new: bytes) -> Command:
+        match self._action:
+            case "delete":
+                return Delete(name)
+            case "move":
+                return Rename(name, new)
+            case "copy":
+                return Copy(name, new)
 
     def _list_done(self) -> None:
         """List the changes if that was asked for. This comes last, so that a closed pipe can't interrupt them."""

@@ -48,6 +48,7 @@ _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
 IF_DATE: Final = "x-amz-if-match-last-modified-time"
 _OBJECTS_MAX: Final = 1000
+_JOINT_ATTEMPTS_MAX: Final = 3
 _FIELDS: Final = ("Key", "VersionId", "ETag", "Size", "LastModifiedTime")
 _NO_MARKER: Final = (DeniedError, BadRequestError, NotAppliedError)
 
@@ -208,7 +209,7 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
 
 
 async def delete_objects(call: S3Call) -> Response:
-    """Answer DeleteObjects. All objects are deleted at one instant, unless only some of them may be.
+    """Answer DeleteObjects. All objects are deleted at one instant, unless some are denied or keep changing.
 
     Versions are removed one by one, before that.
     """
@@ -267,7 +268,11 @@ async def _delete_allowed(call: S3Call, deletions: Sequence[_Deletion]) -> None:
     except BadRequestError as error:
         if not _is_forbidden(error):
             raise
-        await asyncio.gather(*(_record_failure(each, _delete_together(call, [each])) for each in deletions))
+        await _delete_separately(call, deletions)
+
+
+async def _delete_separately(call: S3Call, deletions: Sequence[_Deletion]) -> None:
+    await asyncio.gather(*(_record_failure(each, _delete_together(call, [each])) for each in deletions))
 
 
 async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None:
@@ -275,7 +280,11 @@ async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None
     if not deletions:
         return
     names = [each.target.name for each in deletions]
-    for _ in attempts():
+    for attempt in attempts():
+        if attempt == _JOINT_ATTEMPTS_MAX and len(deletions) > 1:
+            # While objects keep expiring, no list of them stays true until its transaction is applied.
+            await _delete_separately(call, deletions)
+            return
         found = await asyncio.gather(*map(call.lookup, names))
         files = dict(zip(names, found, strict=True))
         commands = []
