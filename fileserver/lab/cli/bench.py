@@ -35,6 +35,7 @@ from fileserver.lab.bench.load.outcome import Outcome
 from fileserver.lab.bench.local import local_servers, temporary_directory
 from fileserver.lab.bench.measurements.profiling import CannotSample
 from fileserver.lab.cli.bench_backup import backup
+from fileserver.lab.cli.bench_counters import counters
 from fileserver.lab.cli.bench_disk import disk
 from fileserver.lab.cli.bench_large_files import large_files
 from fileserver.lab.cli.bench_mount import mount
@@ -63,6 +64,7 @@ _OTHERS = {
     "s3-puts": s3_puts,
     "scale": scale,
     "patches": patches,
+    "counters": counters,
     "backup": backup,
     "standby": standby,
     "mount": mount,
@@ -197,7 +199,8 @@ def measure_one(
     rules, "steps" the steps of a request, "profile" where the servers' time goes, "redis" a Redis server for
     comparison, "disk" the disk alone, "large-files" more content than fits in memory, "s3-puts" large objects, "scale"
     how costs grow with the files, "patches" random writes into one file, "backup" backups, "standby" the delay of copy
-    --follow, and "mount" programs that use a mount. See bin/bench suite --help and so on.
+    --follow, "counters" contended and expiring files, and "mount" programs that use a mount. See
+    bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":
