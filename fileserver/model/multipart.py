@@ -5,12 +5,18 @@ An unfinished upload is no file and takes no version, so lists, logs, watches an
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from fileserver.model.contents import PIECE_BYTES, Content, pieces_of
-from fileserver.model.files import Attributes, Name
+from fileserver.model.files import CHECKSUM_PREFIX, Attributes, Name
 
+PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"
+"""The sizes of a multipart object's parts, with runs of equal ones abbreviated: ``5242880*3,17``."""
+_match_run: Final = re.compile(r"([0-9]{1,15})(?:\*([0-9]{1,5}))?").fullmatch
+PART_BYTES_MIN: Final = 5 << 20
+"""S3's minimum for all parts but the last."""
 PARTS_MAX: Final = 10_000
 """The highest number of a part. The lowest is 1."""
 PART_ATTRIBUTES_BYTES_MAX: Final = 256
@@ -75,3 +81,17 @@ def pieces_max(upload: MultipartUpload) -> int:
     Each part can have two short pieces, and appends make up to two for each `PIECE_BYTES`.
     """
     return _SPARE_PIECES + 2 * len(upload.parts) + 2 * upload.size // PIECE_BYTES
+
+
+def parse_parts(text: str) -> list[int]:
+    """Return the sizes in a `PARTS_ATTRIBUTE`; nothing if it is malformed."""
+    sizes: list[int] = []
+    for run in text.split(","):
+        match = _match_run(run)
+        if match is None:
+            return []
+        count = int(match[2] or 1)
+        if len(sizes) + count > PARTS_MAX:
+            return []
+        sizes += [int(match[1])] * count
+    return sizes

@@ -65,6 +65,8 @@ class RequestParser(InputBuffer):
         self._values: dict[str, Any] = {}  # What its line says.
         self._fault = ""  # What is wrong with that request.
         self._details: SetDetails | BadRequest | None = None  # For the next request.
+        self.has_seen_attributes = False
+        """Whether any request so far had attributes."""
 
     @property
     def in_request(self) -> bool:
@@ -167,6 +169,7 @@ class RequestParser(InputBuffer):
             if request is None:
                 break
             if isinstance(request, SetDetails):
+                self.has_seen_attributes = True
                 self._details = BadRequest("attributes were sent twice", close=False) if self._details else request
             elif self._details is not None:
                 requests.append(_with_details(request, self._details))
@@ -192,6 +195,7 @@ class RequestParser(InputBuffer):
             write = Write(name, data[start:end], 0, parse_attributes(encoded))
         except ValueError:
             return None
+        self.has_seen_attributes = True
         return put_of(write, RequestId(client, int(number)) if client else None), end + 2
 
     def _next_request(self) -> Request | SetDetails | None:

@@ -11,7 +11,7 @@ import attrs
 
 from fileserver.model.admin import NOT_RELAYED, AdminRequest, Stop
 from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, Excerpt, RulePage, StreamItem, Watching
-from fileserver.model.commands import Aborted, Check, Proposal, Result
+from fileserver.model.commands import Aborted, Check, Command, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Busy, Denied, Error, Reason, WatchTooSlow, invalid
 from fileserver.model.files import Origin
@@ -66,6 +66,7 @@ from fileserver.protocol.requests import (
     Trailer,
     Unwatch,
 )
+from fileserver.server.frontends.checksums import ChecksumCheck
 from fileserver.server.frontends.conversation import SIGN_IN_FIRST, Conversation, LongReply, discard
 from fileserver.server.frontends.input import Sink
 from fileserver.server.frontends.located import LocatedRange
@@ -112,6 +113,7 @@ class LineConversation(Conversation[Request]):
         self._max_file_bytes: Final = max_file_bytes
         self._transaction: Transaction | None = None
         self._owed: Sequence[bytes] = ()  # For each transaction in flight, the replies before that to its commit.
+        self._check: ChecksumCheck | None = None  # For the large content that is arriving outside a transaction.
         self._watch: Subscription | None = None
         self._located: LocatedRange | None = None
         self._ending: Error | None = None  # Ends the conversation once the located range is released.
@@ -154,6 +156,8 @@ class LineConversation(Conversation[Request]):
         self._in_flight = 1
         try:
             if type(request) is Proposal:
+                if request.is_transaction and not self.is_relayed:  # Only a put has attributes here.
+                    request = self._verified(request)
                 service.propose(self, (request,))
             else:
                 self._queries.append(request)
@@ -175,11 +179,13 @@ class LineConversation(Conversation[Request]):
         elif self._watch is not None and not _is_allowed_during(self._watch, request):
             self._reply_at_once(_WATCHING)
         elif self.input.staging is not None and type(request) is Proposal:
+            if self._check is not None:
+                request = self._check.corrected_request(request)
             self._propose_staging(self.input.staging, request)
         elif self._is_answered and type(request) is Proposal:
             self._is_answered = False
         elif type(request) is Proposal and type(request.commands[0]) is not Check:
-            self._begin_changes(request, budget)
+            self._begin_changes(self._verified(request), budget)
         elif self._located and type(request) is ReadRange and (part := self._located.part(request)):
             self._reply_at_once(as_whole(encode_answer(part)))  # A download that has begun needs no majority.
         elif type(request) in _READS:
@@ -189,17 +195,29 @@ class LineConversation(Conversation[Request]):
 
     def _sink_for(self, request: Request, size: int) -> Sink:
         if self._transaction is not None:
-            staging = self._transaction.announce(request, size)
-        elif self._watch is None and isinstance(request, Proposal):
-            staging = self._open_staging(request)
-            staging.add_commands(request.commands, size)
-            if staging.lacks_room:  # A client that reads while it sends can save itself the rest.
-                self.input.close_staging()
-                self._reply_at_once(self._refuse(request, NO_ROOM))
-                self._is_answered = True
-        else:
-            staging = None
-        return discard if staging is None else staging.add
+            return self._transaction.announce(request, size) or discard
+        if self._watch is not None or not isinstance(request, Proposal):
+            return discard
+        staging = self._open_staging(request)
+        staging.add_commands(request.commands, size)
+        if staging.lacks_room:  # A client that reads while it sends can save itself the rest.
+            self.input.close_staging()
+            self._reply_at_once(self._refuse(request, NO_ROOM))
+            self._is_answered = True
+        if self.is_relayed:
+            return staging.add
+        self._check = self._new_check(request.commands[-1])
+        return self._check.tee(staging.add)
+
+    def _new_check(self, command: Command) -> ChecksumCheck:
+        return ChecksumCheck(command, is_from_put=self.keeps_access)
+
+    def _verified(self, request: Proposal) -> Proposal:
+        """Return a request that has all its content, without false checksums."""
+        command = request.commands[-1]
+        if self.is_relayed or not getattr(command, "attributes", ()):
+            return request
+        return self._new_check(command).corrected_request(request)
 
     def _begin_changes(self, first: Proposal, budget: int) -> None:
         service = self._service
@@ -213,6 +231,7 @@ class LineConversation(Conversation[Request]):
         group = [first]
         if requests:
             budget -= service.cost_of(first)
+            may_have_checksums = self._parser.has_seen_attributes and not self.is_relayed
             for each in requests:
                 if type(each) is not Proposal or type(each.commands[0]) is Check:
                     break
@@ -220,7 +239,7 @@ class LineConversation(Conversation[Request]):
                 may_be_refused = is_restricted or type(each.commands[0]) in recent_commands
                 if budget < 0 or (may_be_refused and self._refusal(each)):
                     break
-                group.append(each)
+                group.append(self._verified(each) if may_have_checksums else each)
             del requests[: len(group) - 1]
         self._in_flight = len(group)
         service.propose(self, group)
@@ -324,7 +343,8 @@ class LineConversation(Conversation[Request]):
     # Transactions
 
     def _new_transaction(self) -> Transaction:
-        return Transaction(self._service.stagings.memory, self._max_file_bytes, self._open_staging)
+        new_check = None if self.is_relayed else self._new_check
+        return Transaction(self._service.stagings.memory, self._max_file_bytes, self._open_staging, new_check)
 
     def _begin_transactions(self, budget: int) -> bool:
         """Begin the next transactions as one group, if they have arrived whole and are valid; return whether so.

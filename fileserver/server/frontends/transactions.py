@@ -30,6 +30,8 @@ from fileserver.model.files import flags_of, with_flags
 from fileserver.model.values import replace
 from fileserver.protocol.details import attributes_of, parse_attributes
 from fileserver.protocol.requests import BadRequest, More, Request, Trailer
+from fileserver.server.frontends.checksums import ChecksumCheck
+from fileserver.server.frontends.input import Sink
 from fileserver.server.service.metadata import metadata_bytes_in
 from fileserver.server.service.uploads.piece_queue import without_content
 from fileserver.server.service.uploads.staging import Staging
@@ -44,11 +46,22 @@ _TOO_MANY_ATTRIBUTES: Final = "the transaction has too many attributes; split it
 class Transaction:
     """The changes and checks that one client has queued."""
 
-    def __init__(self, memory: StagingMemory, max_bytes: int, open_staging: Callable[[Proposal], Staging]) -> None:
-        """Count the queued content as staging memory until `close`. The content may have ``max_bytes`` in total."""
+    def __init__(
+        self,
+        memory: StagingMemory,
+        max_bytes: int,
+        open_staging: Callable[[Proposal], Staging],
+        new_check: Callable[[Command], ChecksumCheck] | None,
+    ) -> None:
+        """Count the queued content as staging memory until `close`. The content may have ``max_bytes`` in total.
+
+        Without ``new_check``, the client's checksums are trusted.
+        """
         self._memory: Final = memory
         self._max_bytes: Final = max_bytes
         self._open_staging: Final = open_staging
+        self._new_check: Final = new_check
+        self._checks: Final[dict[int, ChecksumCheck]] = {}  # By position, for the commands with attributes.
         self._commands: list[Command] = []
         self._staging: Staging | None = None
         self._announced: list[Error | None] = []  # The outcome of the request whose content is arriving, if any.
@@ -60,13 +73,16 @@ class Transaction:
         """The size of the queued content, long names and attributes."""
         return self._content_bytes + self._metadata_bytes
 
-    def announce(self, request: Request, size: int) -> Staging | None:
-        """Queue a request whose large content is still to come. Return the staging to add it to; None to discard it.
+    def announce(self, request: Request, size: int) -> Sink | None:
+        """Queue a request whose large content is still to come. Return where that goes; None to discard it.
 
         Call `add` when the request is complete.
         """
         self._announced.append(self._add(request, size))
-        return None if self._error else self._staging
+        if self._error or self._staging is None:
+            return None
+        check = self._checks.get(len(self._commands) - 1)
+        return self._staging.add if check is None else check.tee(self._staging.add)
 
     def add(self, request: Request) -> Error | None:
         """Queue a request, or return why it is refused.
@@ -107,13 +123,16 @@ class Transaction:
         if max(self._lock_checks, other_commands) > TRANSACTION_COMMANDS_MAX:
             return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
         metadata_bytes = metadata_bytes_in(command)
-        self._attributes += len(getattr(command, "attributes", ()))
+        attributes = getattr(command, "attributes", ())
+        self._attributes += len(attributes)
         if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX or self._attributes > TRANSACTION_ATTRIBUTES_MAX:
             return self._refuse(_TOO_MANY_ATTRIBUTES)
         # With a staging, even an empty write may get small content by `more`, which stays in memory.
         needs_memory = bool(size or metadata_bytes or self._staging)
         if error := self._count_content(size + announced_bytes, needs_memory=needs_memory):
             return error
+        if self._new_check is not None and attributes:
+            self._checks[len(self._commands)] = self._new_check(command)
         self._commands.append(command)
         self._metadata_bytes += metadata_bytes
         self._hold(size + metadata_bytes)
@@ -131,6 +150,8 @@ class Transaction:
             size + announced_bytes, needs_memory=is_held, is_alone=len(self._commands) == 1
         ):
             return error
+        if check := self._checks.get(len(self._commands) - 1):
+            check.add(more.content)
         if is_held:
             self._commands[-1] = replace(command, content=join_contents(command.content, more.content))
             self._hold(size)
@@ -178,6 +199,9 @@ class Transaction:
                 except ValueError as error:
                     return self._refuse(str(error))
                 self._commands[position] = amended = replace(command, attributes=attributes)
+                if self._new_check is not None and position not in self._checks:
+                    # The content has passed without being hashed, so this check proves nothing.
+                    self._checks[position] = self._new_check(command)
                 size = metadata_bytes_in(amended) - metadata_bytes_in(command)
                 self._metadata_bytes += size
                 self._hold(size)
@@ -200,6 +224,8 @@ class Transaction:
 
     def commit(self, once: RequestId | None) -> Proposal | Error:
         """Return the proposal that executes everything, or the error that prevents it."""
+        for position, check in self._checks.items():
+            self._commands[position] = check.corrected(self._commands[position])
         return self._error or Proposal(tuple(self._commands), once, is_transaction=True)
 
     def close(self) -> None:

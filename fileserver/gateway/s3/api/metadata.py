@@ -30,10 +30,8 @@ from fileserver.model.files import (
     attributes_bytes,
 )
 from fileserver.model.metadata import MODE_ATTRIBUTE
-from fileserver.model.multipart import PARTS_MAX
+from fileserver.model.multipart import PARTS_ATTRIBUTE, parse_parts
 
-PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"
-"""The sizes of a multipart object's parts, as `format_parts` writes them."""
 PART_CHECKSUMS_PREFIX: Final = f"{PARTS_ATTRIBUTE}-"
 """With an algorithm, the attribute that has the checksums of the parts, separated by commas."""
 _NAMES: Final = (
@@ -59,7 +57,6 @@ _TAGGED_BYTES_MAX: Final = ATTRIBUTES_BYTES_MAX - 512
 _is_stored: Final = re.compile(rf"{_USER}|(?:{'|'.join(CONTENT_HEADERS)})\Z").match
 _is_etag: Final = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?").fullmatch
 _is_checksum: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}(-[0-9]{1,5})?").fullmatch
-_match_run: Final = re.compile(r"([0-9]{1,15})(?:\*([0-9]{1,5}))?").fullmatch
 
 
 def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
@@ -227,15 +224,7 @@ def format_parts(sizes: Iterable[int]) -> str:
 
 def parts_of(file: File) -> list[int]:
     """Return the sizes of an object's parts; nothing unless its attributes have sizes that add up."""
-    sizes: list[int] = []
-    for run in dict(file.attributes).get(PARTS_ATTRIBUTE, "").split(","):
-        match = _match_run(run)
-        if match is None:
-            return []
-        count = int(match[2] or 1)
-        if len(sizes) + count > PARTS_MAX:
-            return []
-        sizes += [int(match[1])] * count
+    sizes = parse_parts(dict(file.attributes).get(PARTS_ATTRIBUTE, ""))
     return sizes if sum(sizes) == file.size else []
 
 

@@ -32,12 +32,18 @@ from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, ETAG_ATTRIBUTE, Attributes, File
-from fileserver.model.multipart import LISTED_MAX, PARTS_MAX, MultipartUpload, UploadedPart
+from fileserver.model.multipart import (
+    LISTED_MAX,
+    PART_BYTES_MIN,
+    PARTS_ATTRIBUTE,
+    PARTS_MAX,
+    MultipartUpload,
+    UploadedPart,
+)
 from fileserver.model.queries import ListParts, ReadRange
 from fileserver.protocol.fields import is_upload_id
 from fileserver.protocol.requests import Request
 
-PART_BYTES_MIN: Final = 5 << 20
 """For all parts but the last."""
 _ALGORITHM_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}algorithm"
 _TYPE_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}type"
@@ -337,7 +343,7 @@ def _object_attributes(call: S3Call, upload: MultipartUpload, choices: Sequence[
     values = {key: text for key, text in upload.attributes if key not in (_ALGORITHM_ATTRIBUTE, _TYPE_ATTRIBUTE)}
     values |= {ETAG_ATTRIBUTE: _combined_etag(choices), _UPLOAD_ATTRIBUTE: upload.id.decode()}
     values |= _object_checksum(call.request.headers, scheme_of(upload), choices, parts)
-    sizes = {metadata.PARTS_ATTRIBUTE: metadata.format_parts(part.size for part in parts)}
+    sizes = {PARTS_ATTRIBUTE: metadata.format_parts(part.size for part in parts)}
     stored = [metadata.checksums_of(part.attributes) for part in parts]
     part_checksums = {
         metadata.PART_CHECKSUMS_PREFIX + algorithm: ",".join(each.get(algorithm, "") for each in stored)

@@ -163,7 +163,9 @@ def test_a_download_outlasts_the_replacement_of_its_object(bucket):
 
 
 def test_parts_and_attributes(bucket, files):
-    files.write(f"{bucket.name}/k", b"aabbc", attributes={"checksum-parts": "2*2,1", "checksum-etag": "a" * 32 + "-3"})
+    # Only a copy from another cluster may bring an ETag that the server can't verify.
+    attributes = {"checksum-parts": "2*2,1", "checksum-etag": "a" * 32 + "-3", "quintet-source": "1"}
+    files.write(f"{bucket.name}/k", b"aabbc", attributes=attributes)
     assert [bucket.get("k", PartNumber=each) for each in (1, 2, 3)] == [b"aa", b"bb", b"c"]
     assert bucket.head_object(Key="k", PartNumber=1)["PartsCount"] == 3
     assert error_of(bucket.get, "k", PartNumber=4) == "InvalidPartNumber"
