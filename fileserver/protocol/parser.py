@@ -15,7 +15,7 @@ import re
 from typing import Any, Final
 
 from fileserver.model import commands
-from fileserver.model.commands import Proposal, RequestId, Write
+from fileserver.model.commands import AddToCounter, Proposal, RequestId, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, fold_origin, with_flags
 from fileserver.model.queries import Read, ReadRange
@@ -44,6 +44,11 @@ _match_plain: Final = re.compile(
     re.VERBOSE,
 ).match
 _match_fetch: Final = re.compile(rb"fetch ([!-~]{1,1024}) ([0-9]{1,18}) ([0-9]{1,18})\r\n").match
+_match_incr: Final = re.compile(
+    rb"""(?:once[ ]([!-~]{1,64})[ ]([1-9][0-9]{0,17})[ ])?
+    incr[ ]([!-~]{1,1024})(?:[ ](-?[0-9]{1,18})(?:[ ]([0-9]{1,9}))?)?\r?\n""",
+    re.VERBOSE,
+).match
 _match_put: Final = re.compile(
     rb"""attributes[ ]([0-9]{1,4})\r\n([^\r]{2,9999})\r\n
     (?:once[ ]([!-~]{1,64})[ ]([1-9][0-9]{0,17})[ ])?
@@ -101,7 +106,7 @@ class RequestParser(InputBuffer):
         return request, self._content_bytes
 
     def lone_request(self, data: bytes) -> Read | Proposal | None:
-        """Return the request if nothing is unparsed, and new data is exactly one plain read, write or put.
+        """Return the request if nothing is unparsed, and new data is exactly one plain read, write, incr or put.
 
         Otherwise return None, and leave the data for `feed`.
         """
@@ -109,6 +114,8 @@ class RequestParser(InputBuffer):
             return None
         match = _match_plain(data)
         if match is None:
+            if match := _match_incr(data):
+                return self._plain_incr(match) if match.end() == len(data) else None
             found = self._plain_put(data, 0) if data.startswith(_ATTRIBUTES) else None
             if found is None:
                 return None
@@ -161,6 +168,10 @@ class RequestParser(InputBuffer):
                 requests.append(ReadRange(match[1], int(match[2]), int(match[3]), None, with_details))
                 position = match.end()
                 continue
+            if is_between_requests and (match := _match_incr(data, position)):
+                requests.append(self._plain_incr(match))
+                position = match.end()
+                continue
             self._position = position
             request = self._next_request()
             data = self._data
@@ -168,16 +179,25 @@ class RequestParser(InputBuffer):
             self._position = 0
             if request is None:
                 break
-            if isinstance(request, SetDetails):
-                self.has_seen_attributes = True
-                self._details = BadRequest("attributes were sent twice", close=False) if self._details else request
-            elif self._details is not None:
-                requests.append(_with_details(request, self._details))
-                self._details = None
-            else:
-                requests.append(request)
+            self._collect(request, requests)
         self._data = data[position:]
         return requests
+
+    def _collect(self, request: Request | SetDetails, requests: list[Request]) -> None:
+        """Add a request to the list, or keep attributes for the next one."""
+        if isinstance(request, SetDetails):
+            self.has_seen_attributes = True
+            self._details = BadRequest("attributes were sent twice", close=False) if self._details else request
+        elif self._details is not None:
+            requests.append(_with_details(request, self._details))
+            self._details = None
+        else:
+            requests.append(request)
+
+    def _plain_incr(self, match: re.Match[bytes]) -> Proposal:
+        client, number, name, amount, exptime = match.groups()
+        command = AddToCounter(name, int(amount or 1), int(exptime or 0), self._max_file_bytes)
+        return Proposal((command,), RequestId(client, int(number)) if client else None)
 
     def _plain_put(self, data: bytes, position: int) -> tuple[Proposal, int] | None:
         """Return a complete and valid put that has the form of `encode_put`, and where it ends; otherwise None."""
