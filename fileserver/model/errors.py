@@ -101,6 +101,7 @@ class Reason(Enum):
 
     # Limits
     RATE_LIMIT = "{} may send {} requests per second to each server"
+    COUNTER_ON_DISK = "the file was just truncated, and its content is still being loaded from disk"
     OVERLOADED = "too many changes wait for the cluster already"
     MEMORY_FULL = "this server's memory is nearly full: delete files, or give it more"
     MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"

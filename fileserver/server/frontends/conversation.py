@@ -42,6 +42,7 @@ from fileserver.server.frontends.log_entries import entry_for
 from fileserver.server.frontends.output import Output, Reply, as_whole
 from fileserver.server.service.accounting.tally import RELAYED, Tally
 from fileserver.server.service.batches import PartlyFailed
+from fileserver.server.service.counters import with_retries
 from fileserver.server.service.scheduler import BUDGET_MAX, LIGHT_COST_MAX, QUERY_COST, Account
 from fileserver.server.service.service import Service
 from fileserver.server.service.uploads.staging import Staging
@@ -261,6 +262,14 @@ class Conversation(Generic[RequestT]):
         self.output.add(reply)
 
     # Outcomes
+
+    def _reviewed(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> Sequence[Result]:
+        """Note results, and return them as the client gets them."""
+        refusals = self.tally.refusals
+        self._note_results(results)
+        if self.tally.refusals == refusals:
+            return results
+        return with_retries(self._service.store, proposals, results)
 
     def _note_results(self, results: Sequence[Result]) -> None:
         """Count the changes that were refused, and log. This is needless for a range of results that came in time."""

@@ -11,7 +11,7 @@ import attrs
 
 from fileserver.model.admin import NOT_RELAYED, AdminRequest, Stop
 from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, Excerpt, RulePage, StreamItem, Watching
-from fileserver.model.commands import Aborted, Check, Command, Proposal, Result
+from fileserver.model.commands import Aborted, AddToCounter, Check, Command, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Busy, Denied, Error, Reason, WatchTooSlow, invalid
 from fileserver.model.files import Origin
@@ -134,8 +134,8 @@ class LineConversation(Conversation[Request]):
     def receive(self, data: bytes) -> None:
         """Take bytes from the client.
 
-        Most clients send one read or write, and wait for its reply. Such a request is a whole turn and a whole group,
-        so it begins at once. That saves a quarter of a busy server's work.
+        Most clients send one read, write or incr, and wait for its reply. Such a request is a whole turn and a whole
+        group, so it begins at once. That saves a quarter of a busy server's work.
         """
         service = self._service
         is_busy = (
@@ -150,6 +150,12 @@ class LineConversation(Conversation[Request]):
         request = None
         if not is_busy and not service.is_restricted and service.scheduler.budget(self.account):
             request = self._parser.lone_request(data)
+            if (
+                type(request) is Proposal
+                and type(request.commands[0]) is AddToCounter
+                and service.refusal(self, request)
+            ):
+                request = None  # The general path sends the refusal.
         if request is None:
             super().receive(data)
             return
@@ -433,7 +439,7 @@ class LineConversation(Conversation[Request]):
         """Reply to a group of changes."""
         are_plain_writes = type(results) is range  # They all succeeded, with consecutive versions.
         if not are_plain_writes or self.tally.began_us <= self._service.logs_until_us:
-            self._note_results(results)
+            results = self._reviewed(proposals, results)
             if self._service.store.users.by_name:
                 denial = self._service.access.denial(self)
                 if denial is not DENIED:

@@ -15,6 +15,7 @@ import attrs
 from fileserver.model.blobs import BlobId, Extent
 from fileserver.model.commands import Compact, Proposal, Result
 from fileserver.model.contents import Content, as_content, extents_of, pieces_of
+from fileserver.model.counters import COUNTER_BYTES_MAX
 from fileserver.model.errors import Error
 from fileserver.model.files import Name
 from fileserver.model.users import BY_SERVER, Author
@@ -118,6 +119,8 @@ class Compactor:
 
     def _due_window(self, name: Name, layout: Layout) -> int | None:
         store = self._service.store
+        if layout.size <= COUNTER_BYTES_MAX and layout.unused_bytes:
+            return 0  # It may be a counter, which ``incr`` can only read from memory.
         if (start := window_with(layout, store.sealer.table.purged)) is not None:
             return start
         # A file that was never edited shares its blobs with the files from which it was copied. But a copy or a

@@ -14,6 +14,7 @@ from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import (
     BY_PREFIX_FILES_MAX,
     DECLARATIONS,
+    AddToCounter,
     Append,
     CheckPrefix,
     Command,
@@ -40,6 +41,7 @@ from fileserver.model.commands import (
     Truncate,
     Write,
     content_in,
+    name_in,
 )
 from fileserver.model.contents import PIECE_BYTES, pieces_of, size_of
 from fileserver.model.errors import OVERLOADED, Busy, Error, NotApplied, Reason
@@ -53,6 +55,7 @@ from fileserver.server.service.accounting.slow_turns import SUSPECT_US, SlowTurn
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.server.service.caller import Caller
+from fileserver.server.service.counters import LOADING, awaits_loading
 from fileserver.server.service.metadata import metadata_bytes_in
 from fileserver.server.service.new_clients import NewClients
 from fileserver.server.service.queries.links import LinkSigner
@@ -133,9 +136,11 @@ class Service:
         self.is_restricted = False
         """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
         self.recent_commands: Final = frozenset(
-            kind for kind, declaration in DECLARATIONS.items() if declaration.since > PREVIOUS_VERSION
+            kind
+            for kind, declaration in DECLARATIONS.items()
+            if declaration.since > PREVIOUS_VERSION or kind is AddToCounter
         )
-        """The commands that always have to pass `refusal`, because the cluster version may be too low for them."""
+        """The commands that always have to pass `refusal`: the cluster version may be too low, or a counter on disk."""
         self.relay: Callable[..., None] | None = None
         """Takes a caller, its request to relay, and a function for the reply. None without other servers."""
         self._backend: Final = backend
@@ -218,10 +223,16 @@ class Service:
 
     def refusal(self, caller: Caller, proposal: Proposal) -> Error | None:
         """Return why a proposal can't be accepted now, if so."""
-        declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
         if (too_new := self._backend.upgrade_needed(proposal)) is not None:
             return too_new
+        for command in proposal.commands:
+            # Refuse in advance, because the store would remember its "not a number" for a retry with ``once``.
+            if awaits_loading(self.store, command) and name_in(command).startswith(self.access.rights(caller).write):
+                return LOADING
         refusal = self._refusal
+        if refusal is None:
+            return None
+        declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
             if not declarations or any(each.needs_memory for each in declarations):
                 return refusal

@@ -192,10 +192,10 @@ class MemcachedConversation(Conversation[Call]):
 
     # Outcomes
 
-    def applied(self, _proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
+    def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
         if type(results) is not range or self.tally.began_us <= self._service.logs_until_us:
-            self._note_results(results)
+            results = self._reviewed(proposals, results)
         outcomes = cast("Sequence[Outcome]", results)  # There are no transactions in this protocol.
         changes, self._changes = self._changes, ()
         if self.output.is_closed:

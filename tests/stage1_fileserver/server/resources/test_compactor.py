@@ -11,8 +11,10 @@ from trio.testing import wait_all_tasks_blocked
 from fileserver.model.commands import Patch, Purge, Revert, SetQuota, SetRule, Truncate, Write
 from fileserver.model.contents import as_content, bytes_of
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.server.frontends.line import LineConversation
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.resources.compactor import Compactor
-from tests.support.fake_backend import Server
+from tests.support.fake_backend import Client, Server
 
 MIB = 1 << 20
 PAGE = 4096
@@ -134,3 +136,30 @@ async def test_a_window_with_a_hole_keeps_its_zeros(server: Subject) -> None:
     await server.pieces_after_look()
     content = server.store.lookup(b"db").content
     assert (bytes_of(content), len(content) <= 2) == (CONTENT + bytes(9 * PAGE), True)
+
+
+@pytest.mark.parametrize(
+    ("protocol", "increment"),
+    [
+        (LineConversation, b"incr n\r\n"),
+        (LineConversation, b"once me 1 incr n\r\n"),
+        (MemcachedConversation, b"incr n 1\r\n"),
+    ],
+)
+async def test_a_large_file_that_is_truncated_to_a_number_becomes_a_counter(server, protocol, increment) -> None:
+    server.backend.apply(Write(b"n", as_content(b"41" + bytes(200_000))), Truncate(b"n", 2, MIB))
+    client = Client(server, protocol)
+    client.sends(increment)
+    assert b"BUSY" in client.takes_all()
+    await server.pieces_after_look()
+    client.sends(increment)
+    assert client.takes_all().endswith(b"42\r\n")
+
+
+async def test_an_increment_right_behind_the_truncation_is_told_to_retry(server: Subject) -> None:
+    client = Client(server)
+    client.sends(b"truncate db 2\r\nincr db\r\n")
+    assert b"ERR_BUSY" in client.takes_all()
+    await server.pieces_after_look()
+    client.sends(b"incr db\r\n")
+    assert client.takes_all().startswith(b"ERR_CMD_ERR")
