@@ -14,11 +14,12 @@ from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import cors, problems
-from fileserver.gateway.rest.arguments import path_of_url
+from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url
 from fileserver.gateway.rest.authentication import Authenticator, principal_of
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import (
     commands,
+    counters,
     files,
     folders,
     history,
@@ -38,6 +39,8 @@ from fileserver.model.errors import Redirect
 
 Handler: TypeAlias = Callable[[Request, Upstream], Awaitable[Response]]
 _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
+_TAKING_EXPIRY: Final = frozenset(("PUT /files/*", "POST /files/*", "PATCH /files/*", "GET /set", "POST /share/*"))
+"""All other routes reject ``Expires-In``. Ignoring it would leave a file that the client expects to expire."""
 _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 
@@ -73,7 +76,7 @@ class RestApi:
             "/files/*": {
                 **_readable(files.read),
                 "PUT": partial(files.write, size_max=size_max),
-                "POST": partial(files.append, size_max=size_max),
+                "POST": partial(_post_to_file, size_max=size_max),
                 "PATCH": files.touch,
                 "DELETE": files.delete,
                 "MOVE": moves.move,
@@ -130,10 +133,11 @@ class RestApi:
         method = request.method
         if path in probes.PATHS or (method, path) == ("OPTIONS", "/"):  # Some load balancers send the latter.
             return await self._probe(request)
-        handlers = self._routes.get(path)
-        if handlers is None:
+        route = path
+        if route not in self._routes:
             first_segment = path[: path.find("/", 1) + 1]
-            handlers = self._routes.get(first_segment + "*")
+            route = first_segment + "*"
+        handlers = self._routes.get(route)
         if handlers is None:
             raise problems.nothing_at(path)
         if method not in handlers:
@@ -142,6 +146,9 @@ class RestApi:
                 return Response(HTTPStatus.NO_CONTENT, allow)
             why = f"{method} isn't possible here; the methods are {allow['Allow']}"
             raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, why, allow)
+        if "expires-in" in request.headers and f"{method} {route}" not in _TAKING_EXPIRY:
+            why = f"{method} {path} can't set an expiry; leave out Expires-In, and use PATCH /files/<path> to set one"
+            raise Problem(HTTPStatus.BAD_REQUEST, why)
         upstream = self._upstreams.open(principal_of(request))
         request.cleanups.append(upstream.close)
         request.user = upstream.user
@@ -185,6 +192,16 @@ class RestApi:
 
 def _readable(handler: Handler) -> dict[str, Handler]:
     return {"GET": handler, "HEAD": handler}
+
+
+async def _post_to_file(request: Request, upstream: Upstream, size_max: int) -> Response:
+    _, given = file_and_parameters(request, "append", "incr", "expires_in")
+    if ("append" in given) == ("incr" in given):
+        why = "POST needs ?append or ?incr=N after the name, but not both; use PUT to write a whole file"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    if "incr" in given:
+        return await counters.increment(request, upstream)
+    return await files.append(request, upstream, size_max)
 
 
 async def _describe(_request: Request, _upstream: Upstream) -> Response:

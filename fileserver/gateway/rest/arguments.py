@@ -11,7 +11,8 @@ import attrs
 
 from fileserver.gateway.http.messages import Request
 from fileserver.host.http.errors import Problem
-from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Name
+from fileserver.model.commands import KEEP_EXPTIME
+from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Exptime, Name
 from fileserver.model.names import is_too_long, name_of, path_of, stem_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX, Author
 
@@ -153,13 +154,34 @@ def may_overwrite(request: Request) -> bool:
     return header.upper() == "T"
 
 
-def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:
-    """Return the seconds in ``Expires-In`` or ``expires_in``; 0 means never, and None that neither is given."""
-    in_header = header_number(request, "Expires-In")
-    in_query = number(given, "expires_in")
-    if max(in_header or 0, in_query or 0) > MAX_EXPTIME_SECONDS:
+def exptime(request: Request, given: Mapping[str, bytes]) -> Exptime | None:
+    """Return ``Expires-In`` or ``expires_in``: seconds, 0 for never, `KEEP_EXPTIME`, or None. Raises Problem."""
+    in_query = None
+    if given.get("expires_in"):
+        in_query = _parse_exptime("expires_in", given["expires_in"])
+    if "expires-in" not in request.headers:
+        return in_query
+    in_header = _parse_exptime("Expires-In", request.headers["expires-in"].encode())
+    if in_query not in (None, in_header):
+        raise Problem(HTTPStatus.BAD_REQUEST, "Expires-In and expires_in differ; send only one of them")
+    return in_header
+
+
+def _parse_exptime(name: str, text: bytes) -> Exptime:
+    if text.lower() == b"keep":
+        return KEEP_EXPTIME
+    seconds = _whole(name, text)
+    if seconds > MAX_EXPTIME_SECONDS:
         raise Problem(HTTPStatus.BAD_REQUEST, f"the expiry is more than {MAX_EXPTIME_SECONDS} seconds from now")
-    return in_query if in_header is None else in_header
+    return seconds
+
+
+def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:
+    """Return the `exptime` of a request for which ``keep`` has no meaning. Raises Problem."""
+    seconds = exptime(request, given)
+    if seconds == KEEP_EXPTIME:
+        raise Problem(HTTPStatus.BAD_REQUEST, "the expiry keep applies only to writes; send a number of seconds")
+    return seconds
 
 
 def author(request: Request) -> Author:

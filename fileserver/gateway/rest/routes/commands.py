@@ -9,7 +9,7 @@ from typing import Final
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import attribute_headers
-from fileserver.gateway.rest.arguments import author, checked_name, parameters
+from fileserver.gateway.rest.arguments import author, checked_name, exptime, parameters
 from fileserver.gateway.rest.responses import content_response
 from fileserver.gateway.rest.routes.files import delete_file, existing_file, look
 from fileserver.gateway.upstreams import Upstream
@@ -35,14 +35,15 @@ async def set_value(request: Request, upstream: Upstream, size_max: int) -> Resp
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter val is missing")
     if len(given["val"]) > size_max:  # The server would close the connection, which other requests share.
         raise Problem(HTTPStatus.BAD_REQUEST, Reason.CONTENT_TOO_LARGE.text(size_max))
+    seconds = exptime(request, given) or 0
     upstream.author = author(request)
     old, required = await look(request, upstream, name)
     attributes = attribute_headers.after_replacing(name, old.attributes, (), request.headers)
     if required is None:
-        await upstream.change(Write(name, given["val"], 0, attributes))
+        await upstream.change(Write(name, given["val"], seconds, attributes))
     else:
         with existing_file():
-            await upstream.change(Cas(name, given["val"], required, 0, attributes))
+            await upstream.change(Cas(name, given["val"], required, seconds, attributes))
     return Response(HTTPStatus.OK, {**_HEADERS}, b"set value")
 
 

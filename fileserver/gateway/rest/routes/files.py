@@ -16,7 +16,7 @@ from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import requested_range
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import attribute_headers, bodies, instants
-from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number, refuse_body
+from fileserver.gateway.rest.arguments import author, expires_in, exptime, file_and_parameters, number, refuse_body
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
 from fileserver.gateway.rest.responses import add_type, content_response, headers_of
 from fileserver.gateway.upstreams import Upstream
@@ -163,7 +163,7 @@ def _changed(reply: Reply, *, existed: bool) -> Response:
 async def write(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in")
-    seconds = expires_in(request, given) or 0
+    seconds = exptime(request, given) or 0
     upstream.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
     attribute_headers.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
@@ -188,16 +188,16 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
 
 
 async def append(request: Request, upstream: Upstream, size_max: int) -> Response:
-    """Answer a POST."""
+    """Answer a POST with ``?append``."""
     name, given = file_and_parameters(request, "append", "expires_in")
-    if "append" not in given:
-        raise Problem(HTTPStatus.BAD_REQUEST, "POST needs ?append after the name; use PUT to write a whole file")
-    seconds = expires_in(request, given)
+    seconds = exptime(request, given)
     upstream.author = author(request)
     old, required = await look(request, upstream, name)
     body = await bodies.receive(request, size_max, old.size)
     command = Append(name, body.content, size_max, KEEP_EXPTIME if seconds is None else seconds)
-    return _changed(await _conditionally(upstream, required, command, body), existed=old is not _MISSING)
+    response = _changed(await _conditionally(upstream, required, command, body), existed=old is not _MISSING)
+    response.headers["Content-Type"] = content_types.TEXT  # OpenAPI describes one response for append and incr.
+    return response
 
 
 async def touch(request: Request, upstream: Upstream) -> Response:

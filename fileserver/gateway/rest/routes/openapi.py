@@ -14,6 +14,7 @@ from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.gateway.rest.attribute_headers import MODE_PATTERN
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
+from fileserver.model.counters import COUNTER_MAX, COUNTER_MIN
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import USER_BYTES_MAX
@@ -22,6 +23,7 @@ Json: TypeAlias = dict[str, Any]
 
 _WHOLE: Final[Json] = {"type": "integer", "minimum": 0, "maximum": 10**18 - 1}
 _SECONDS: Final[Json] = {"type": "integer", "minimum": 0, "maximum": MAX_EXPTIME_SECONDS}
+_EXPIRY: Final[Json] = {"anyOf": [_SECONDS, {"type": "string", "enum": ["keep"]}]}
 _TEXT: Final[Json] = {"type": "string"}
 _PATH: Final[Json] = {"type": "string", "minLength": 1, "maxLength": PATH_BYTES_MAX}
 _NULLABLE_SECONDS: Final[Json] = {"type": ["integer", "null"], "minimum": 1, "description": "null: never"}
@@ -168,7 +170,7 @@ _query: Final = partial(_parameter, "query")
 _required: Final = partial(_query, required=True)
 _header: Final = partial(_parameter, "header")
 _HEADER_PARAMETERS: Final = (
-    _header("Expires-In", "Seconds until the file expires; 0: never.", _SECONDS),
+    _header("Expires-In", "Seconds until the file expires; 0: never; `keep`: preserve its deadline.", _EXPIRY),
     _header("Keep-Attributes", "Keep all that don't describe the content.", {**_TEXT, "enum": ["true", "false"]}),
     _header("File-Mode", "The attribute mode.", {**_TEXT, "pattern": f"^{MODE_PATTERN}$"}),
     _header(
@@ -212,9 +214,14 @@ _PARAMETERS: Final[Json] = {
         "How many kept versions a file can have; 0 or missing: any number.",
         {**_WHOLE, "maximum": VERSIONS_MAX},
     ),
-    "expires_in": _query("expires_in", "The same as Expires-In.", _SECONDS),
+    "expires_in": _query("expires_in", "The same as Expires-In. If both are given, they must agree.", _EXPIRY),
     "new_expiry": _required("expires_in", "Seconds from now; 0: never. Expires-In can have it instead.", _SECONDS),
-    "append": _required("append", "Needs no value.", _TEXT, allowEmptyValue=True),
+    "append": _query("append", "Append the body. Needs no value.", _TEXT, allowEmptyValue=True),
+    "incr": _query(
+        "incr",
+        "Add this to the integer in the file; a missing file counts as 0. An expiry applies only to a new file.",
+        {"type": "integer", "minimum": COUNTER_MIN, "maximum": COUNTER_MAX},
+    ),
     "delimiter": _query("delimiter", "List `folders` instead of the files in them.", {"enum": ["/", ""]}),
     "format": _query(
         "format", "`zip` returns the files themselves, and takes only `prefix`.", {"enum": ["json", "zip", ""]}
@@ -334,10 +341,11 @@ _OPERATIONS: Final[Json] = {
         **_BODY,
     ),
     "POST /files/{name}": _operation(
-        "Append to a file, or create it",
-        _WRITTEN,
+        "Append to a file or increment a counter, creating it if necessary",
+        {**_WRITTEN, "200": _ok("Changed. After `incr`, the body is the new number.", _PLAIN, "ETag")},
         *("408", "412", "413", "504", "507"),
-        parameters=("append", *_CONDITIONS, "Expires-In", "expires_in", "Client-Name"),
+        parameters=("append", "incr", *_CONDITIONS, "Expires-In", "expires_in", "Client-Name"),
+        description="Send either `append` with a body, or `incr` without one.",
         **_BODY,
     ),
     "PATCH /files/{name}": _operation(
@@ -419,7 +427,9 @@ _OPERATIONS: Final[Json] = {
         "410",
         parameters=("prefix", "after_version", "pause", "latest", "Last-Event-ID"),
     ),
-    "GET /set": _operation("Write a file", {"200": _ok("Done.", _PLAIN)}, "504", "507", parameters=("key", "val")),
+    "GET /set": _operation(
+        "Write a file", {"200": _ok("Done.", _PLAIN)}, "504", "507", parameters=("key", "val", "Expires-In")
+    ),
     "GET /get": _operation("Read a file", {"200": _ok("Its content.", _PLAIN)}, "404", parameters=("key",)),
     "GET /delete": _operation("Delete a file", {"200": _ok("Done.", _PLAIN)}, "404", "504", parameters=("key",)),
     "GET /livez": _probe("Whether the server works", _PLAIN),

@@ -1,0 +1,81 @@
+"""``POST /files/<path>?incr=N``: atomic counters."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Final
+
+from fileserver.client.errors import GoneError, NoSuchFileError, VersionError
+from fileserver.client.session import expect
+from fileserver.gateway.http import content_types
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import author, exptime, file_and_parameters, refuse_body
+from fileserver.gateway.rest.preconditions import has_conditions
+from fileserver.gateway.rest.routes.files import look
+from fileserver.gateway.upstreams import Upstream
+from fileserver.host.http.errors import Problem
+from fileserver.model.answers import Excerpt
+from fileserver.model.commands import KEEP_EXPTIME, AddToCounter, Check
+from fileserver.model.contents import bytes_of
+from fileserver.model.counters import COUNTER_BYTES_MAX, COUNTER_MAX, COUNTER_MIN, parse_counter
+from fileserver.model.errors import Reason
+from fileserver.model.files import Name
+from fileserver.model.queries import ReadRange
+from fileserver.protocol.reply_parser import Counted
+
+_ATTEMPTS_MAX: Final = 100
+
+
+async def increment(request: Request, upstream: Upstream) -> Response:
+    """Add to a counter, and return the new number as text."""
+    name, given = file_and_parameters(request, "incr", "expires_in")
+    refuse_body(request, "an increment takes no content; put the amount into the URL, as in ?incr=5")
+    seconds = exptime(request, given)
+    if seconds is None or seconds == KEEP_EXPTIME:  # An existing counter always keeps its deadline.
+        seconds = 0
+    command = AddToCounter(name, _amount(given), seconds)
+    upstream.author = author(request)
+    if has_conditions(request.headers):
+        counted = await _add_conditionally(request, upstream, command)
+    else:
+        counted = expect(Counted, await upstream.change(command))
+    headers = {"ETag": f'"{counted.version}"', "Content-Type": content_types.TEXT, "Cache-Control": "no-store"}
+    return Response(HTTPStatus.OK, headers, b"%d" % counted.number)
+
+
+def _amount(given: Mapping[str, bytes]) -> int:
+    text = given["incr"] or b"1"
+    amount = parse_counter(text)
+    if amount is None:
+        why = f"incr must be an integer from {COUNTER_MIN} to {COUNTER_MAX}; it is {text.decode(errors='replace')!r}"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return amount
+
+
+async def _add_conditionally(request: Request, upstream: Upstream, command: AddToCounter) -> Counted:
+    """Add to the version that meets the request's conditions.
+
+    A transaction returns only a version, which may no longer be readable a moment later. So the old number is read
+    first, and the transaction checks that it is still current. An attempt that loses this race changes nothing.
+    """
+    for _attempt in range(_ATTEMPTS_MAX):
+        file, _ = await look(request, upstream, command.name)
+        with suppress(VersionError, NoSuchFileError, GoneError):
+            old_number = await _number_in(upstream, command.name, file.version)
+            version = expect(int, await upstream.change(Check(command.name, file.version), command))
+            return Counted(version, old_number + command.amount)
+    why = "nothing was changed: other clients keep changing the counter; try again, or leave out the If- headers"
+    raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"})
+
+
+async def _number_in(upstream: Upstream, name: Name, version: int) -> int:
+    """Return the number in a version of a counter. Version 0 is a missing file, which counts as 0."""
+    if version == 0:
+        return 0
+    excerpt = await upstream.ask(ReadRange(name, 0, COUNTER_BYTES_MAX, version, with_details=True), Excerpt)
+    number = parse_counter(bytes_of(excerpt.content))
+    if number is None:
+        raise Problem(HTTPStatus.BAD_REQUEST, Reason.NOT_A_COUNTER.text())
+    return number
