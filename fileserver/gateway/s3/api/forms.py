@@ -25,7 +25,7 @@ from fileserver.gateway.s3.integrity import check_size
 from fileserver.gateway.s3.signatures import CONTENT_SHA256, is_header_name
 from fileserver.model.s3.signing import UNSIGNED_PAYLOAD
 
-_is_header: Final = re.compile("x-amz-|if-|content-md5").match
+_is_header: Final = re.compile("x-amz-|if-|content-md5|expires-in$").match
 _changes_the_body: Final = re.compile("x-amz-(copy-source|content-sha256|decoded-content-length|trailer)").match
 """As headers, these would turn the upload into a copy, or the file into chunks."""
 _URL_CHARACTERS: Final = "%/:?#[]@!$&'()*+,;="

@@ -122,7 +122,7 @@ _STORED_HEADERS: Final = re.compile(
 """
 _GUARDED_HEADERS: Final = re.compile(
     "if-|content-range|(content-|repr-)?digest|x-amz-(bucket-|copy-source-(if-|range)|if-|mfa|rename-|write-offset-bytes"
-    "|(copy-source-)?server-side-encryption|(source-)?expected-bucket-owner)"
+    "|(copy-source-)?server-side-encryption|(source-)?expected-bucket-owner)|expires-in$"
 )
 """The beginnings of the other headers that ask for a condition, a protection or a feature."""
 _is_guarded_or_stored: Final = re.compile(f"{_GUARDED_HEADERS.pattern}|{_STORED_HEADERS.pattern}").match

@@ -225,6 +225,8 @@ def test_what_is_not_supported_is_refused(server, bucket):
     ):
         assert error_of(method, **more) == "NotImplemented", more
     assert raw(server, "PUT", f"/{bucket.name}/k?invented", body=b"x")[0] == 501
+    assert raw(server, "PUT", f"/{bucket.name}/k", {"Expires-In": "60"}, body=b"x")[0] == 501
+    assert raw(server, "PUT", f"/{bucket.name}/k?expires_in=60", body=b"x")[0] == 501
     assert raw(server, "DELETE", f"/{bucket.name}", {"If-Match": "*"})[0] == 501
     assert raw(server, "GET", f"/{bucket.name}/k?x-id=GetObject&nocache=1")[2] == b"kept"
     policy = bucket.get_object_acl(Key="k")

@@ -157,6 +157,7 @@ def test_a_refused_form_stores_nothing(s3, files, post):
         "acl": "public-read",
         "x-amz-server-side-encryption": "AES256",
         "x-amz-copy-source": "b/",
+        "expires-in": "60",
     }.items():
         assert refusal(post(signed(s3, {name: value}))) == (501, "NotImplemented")
     for name, value in {"If-None-Match": "*", "x-amz-checksum-crc32": "AAAAAA==", "x-amz-acl": "public-read"}.items():
