@@ -16,6 +16,7 @@ from fileserver.model.commands import EXPIRE_NOW, KEEP_EXPTIME, Cas, Delete, Ext
 from fileserver.model.contents import Content
 from fileserver.model.errors import Error, NotFound, WrongVersion
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, flags_of
+from fileserver.model.values import replace
 from fileserver.server.frontends.memcached import storing
 from fileserver.server.frontends.memcached.calls import ChangeCall, Immediate, Lookup, Outcome, Step, change
 from fileserver.server.frontends.memcached.classic_commands import Parse, ParseStorage, always
@@ -151,7 +152,9 @@ def _storing(
             return again()
         replacing = storing.replace_version(found.version)
         marked = flags | _STALE | flags_of(found.attributes) & _WON
-        return _storing(line, replacing, found.exptime(clock_us), marked, content, max_file_bytes)
+        step = _storing(line, replacing, KEEP_EXPTIME, marked, content, max_file_bytes)
+        fallback = _storing(line, replacing, found.exptime(clock_us), marked, content, max_file_bytes)
+        return replace(step, fallback=fallback)
 
     def reply(outcome: Outcome, _: int) -> Reply | Step:
         assert not isinstance(outcome, File), "a write returns a version"

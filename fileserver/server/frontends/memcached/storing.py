@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from fileserver.model.commands import ANY_VERSION, EXPIRE_NOW, Cas, Command, Delete, Extend, Prepend, Write
+from fileserver.model.commands import (
+    ANY_VERSION,
+    EXPIRE_NOW,
+    KEEP_EXPTIME,
+    Cas,
+    CasKeepingExpiry,
+    Command,
+    Delete,
+    Extend,
+    Prepend,
+    Write,
+)
 from fileserver.model.contents import Content
 from fileserver.model.files import Exptime, Name, with_flags
 from fileserver.server.frontends.memcached.replies import CLIENT_FLAGS
@@ -50,4 +61,6 @@ def store_command(mode: Mode, name: Name, exptime: Exptime, flags: int, content:
     attributes = with_flags(flags) if flags else ()
     if mode.command is Write:
         return Write(name, content, exptime, attributes)
+    if exptime == KEEP_EXPTIME:
+        return CasKeepingExpiry(name, content, mode.version, attributes=attributes)
     return Cas(name, content, mode.version, exptime, attributes)

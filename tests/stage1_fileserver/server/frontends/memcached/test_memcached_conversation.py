@@ -407,3 +407,17 @@ def test_the_longest_key_may_consist_of_characters_that_are_escaped(client: Memc
     assert (
         client.asks(b"set %b 0 0 1\r\nx\r\nget %b\r\n" % (key, key)) == b"STORED\r\nVALUE %b 0 1\r\nx\r\nEND\r\n" % key
     )
+
+
+@pytest.mark.parametrize("size", [1, 600_000])
+@pytest.mark.parametrize(("cluster_version", "deadline_seconds"), [(6, 10.5), (7, 10)])
+def test_a_stale_write_preserves_the_deadline(cluster_version: int, deadline_seconds: float, size: int) -> None:
+    """Before cluster version 7, the remaining time is rounded up."""
+    server = Server(cluster_version=cluster_version)
+    client = Memcached(server)
+    client.asks(lines(b"ms a 1\nx\nms a 1 T10\ny\n"))
+    server.backend.now_us = SECOND_US // 2
+    server.backend.tick()
+    assert client.asks(lines(b"ms a %d I C1\n%b\n" % (size, bytes(size)))) == b"HD\r\n"
+    assert client.asks(b"mg a s\r\n") == b"HD s%d X W\r\n" % size
+    assert server.backend.store.lookup(b"a").deadline_us == deadline_seconds * SECOND_US
