@@ -150,9 +150,8 @@ export class Editor {
     this.#isSaving = true;
     this.#save.disabled = true;
     try {
-      const expiresAtMs = (await this.#page.files.info(this.#path))?.expiresAtMs ?? null;
       const text = this.#text;
-      this.#version = await this.#page.files.write(this.#path, text, this.#version, expiresAtMs);
+      this.#version = await this.#page.files.write(this.#path, text, this.#version);
       this.#base = text;
       this.#keep();
       notify(`Saved ${shownPath(this.#path)}`);

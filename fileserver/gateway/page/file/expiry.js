@@ -1,8 +1,8 @@
 /** Shows when a file expires, and lets users change it. */
 
-import { ask, attempt } from "../parts/dialogs.js";
+import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
-import { remaining } from "../parts/format.js";
+import { plural, remaining } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 
 const UNITS = { minutes: 60, hours: 3600, days: 86400 };
@@ -12,14 +12,7 @@ export function expiryButton(page, path) {
   const text = element("span", {});
   let current = null;
   const button = element("button", { class: "plain expiry" }, icon("clock"), text);
-  button.addEventListener("click", async () => {
-    const chosen = await askForExpiry(current);
-    if (chosen === undefined) return;
-    await attempt(async () => {
-      await page.files.expire(path, chosen);
-      page.history.expiryChanged(path, chosen);
-    });
-  });
+  button.addEventListener("click", () => changeExpiry(page, path, current));
   return {
     button,
     update(expiresAtMs) {
@@ -31,6 +24,30 @@ export function expiryButton(page, path) {
       button.classList.toggle("soon", seconds !== null && seconds < 60);
     },
   };
+}
+
+/** Report that a deleted file is back. If it has no expiry, say so and offer to set one. */
+export function notifyRestored(page, path, text, hasExpiry) {
+  if (hasExpiry) return notify(text);
+  const action = { text: "Set an expiry", run: () => changeExpiry(page, path, null) };
+  notify(`${text}. It has no expiry.`, { action });
+}
+
+/** Add to a notice how many files came back without an expiry, and how many stay absent because they have expired. */
+export function withExpiryNotes(text, { withoutExpiry, expired = 0 }) {
+  const notes = [];
+  if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry.`);
+  if (expired > 0) notes.push(`Skipped ${plural(expired, "expired file")}.`);
+  return notes.length === 0 ? text : `${text}. ${notes.join(" ")}`;
+}
+
+async function changeExpiry(page, path, expiresAtMs) {
+  const chosen = await askForExpiry(expiresAtMs);
+  if (chosen === undefined) return;
+  await attempt(async () => {
+    await page.files.expire(path, chosen);
+    page.history.expiryChanged(path, chosen);
+  });
 }
 
 /** Return when the file shall expire, null for never, or undefined if the user doesn't want to change it. */

@@ -7,6 +7,7 @@ import { element, fill } from "../parts/elements.js";
 import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { comparison } from "./comparison.js";
+import { notifyRestored } from "./expiry.js";
 import { imageType, textOf } from "./kinds.js";
 import { picture } from "./picture.js";
 
@@ -174,9 +175,16 @@ export class Versions {
   async #restore(change) {
     await attempt(async () => {
       const present = this.#file?.version ?? null;
-      const isReverted = await this.#page.kept.revert(this.#path, change.version, present);
-      if (!isReverted) throw new Error("The content of this version is no longer kept.");
-      notify(`${shownPath(this.#path)} is as it was in version ${change.version}`);
+      const { kept } = this.#page;
+      const isHeld = Boolean(this.#file?.expiresAtMs) && (await kept.isLock(this.#path, present));
+      if (isHeld || (await kept.isLock(this.#path, change.version))) {
+        throw new Error("A lock can't be restored or replaced, because it belongs to a running process.");
+      }
+      const reverted = await kept.revert(this.#path, change.version, present);
+      if (reverted === null) throw new Error("The content of this version is no longer kept.");
+      const text = `${shownPath(this.#path)} is as it was in version ${change.version}`;
+      if (present === null) notifyRestored(this.#page, this.#path, text, reverted.hasExpiry);
+      else notify(text);
     });
   }
 }

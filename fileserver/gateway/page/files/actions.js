@@ -1,6 +1,7 @@
 /** Creating files and folders, and deleting single files. */
 
 import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
+import { notifyRestored } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
@@ -51,12 +52,14 @@ export async function createFolder({ files }, parent) {
 }
 
 /** Delete a file if it still has the version of its entry, and offer to bring it back. */
-export async function deleteFile({ files, kept, settings }, { path, version, size: bytes }) {
+export async function deleteFile(page, { path, version, size: bytes }) {
+  const { files, kept, settings } = page;
   const isLarge = bytes > UNDO_BYTES_MAX;
   const warning = `It has ${size(bytes)}, so it may be impossible to bring it back.`;
   if (isLarge && !(await confirmDeletion(`Delete ${shownPath(path)}?`, warning))) return;
   await attempt(async () => {
-    const before = isLarge ? null : await files.read(path);
+    const canUndo = !isLarge && !(await kept.isLock(path, version));
+    const before = canUndo ? await files.read(path) : null;
     if (before !== null && before.version !== version) throw new Conflict(before.version);
     const mode = await files.remove(path, version);
     settings.dropDraft(path);
@@ -64,9 +67,9 @@ export async function deleteFile({ files, kept, settings }, { path, version, siz
     const undo = () =>
       attempt(async () => {
         // If the cluster has no history, only this page still has the content.
-        const isReverted = await kept.revert(path, version, null);
-        if (!isReverted) await files.write(path, before.bytes, null, before.expiresAtMs, mode);
-        else if (before.expiresAtMs !== null) await files.expire(path, before.expiresAtMs);
+        const reverted = await kept.revert(path, version, null);
+        if (reverted === null) await files.write(path, before.bytes, null, mode);
+        notifyRestored(page, path, `Restored ${shownPath(path)}`, reverted?.hasExpiry);
       });
     notify(`Deleted ${shownPath(path)}`, { action: before && { text: "Undo", run: undo } });
   });

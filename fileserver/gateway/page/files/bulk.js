@@ -1,6 +1,7 @@
 /** Deleting and restoring many files at once. Files that somebody else changes meanwhile are left as they are. */
 
 import { currentAddress, folderAddress, pastAddress } from "../addresses.js";
+import { withExpiryNotes } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, plural, size } from "../parts/format.js";
@@ -78,14 +79,23 @@ export async function restoreDeleted(page, folder) {
 
 /** Bring back the given versions of files, unless they exist. A version is null if the log doesn't have it. */
 export async function restore({ files, kept }, deleted) {
+  const restored = [];
+  const locks = [];
   const lost = [];
-  const { done, left } = await forEach(deleted, "Restored", async (file) => {
+  const { left } = await forEach(deleted, "Restored", async (file) => {
     const version = file.version ?? (await files.replacedVersion(file.path)) ?? (await lastKept(kept, file.path));
-    if (version === null || !(await kept.revert(file.path, version, null))) lost.push(file);
+    if (version === null) return lost.push(file);
+    if (await kept.isLock(file.path, version)) return locks.push(file);
+    const reverted = await kept.revert(file.path, version, null);
+    if (reverted === null) return lost.push(file);
+    restored.push({ ...file, ...reverted });
   });
+  complain("Not restored, because they were locks", locks);
   complain("Not restored, because there are new files with these names", left);
   complain("Not restored, because the history no longer has their content", lost);
-  if (done.length > lost.length) notify(`Restored ${plural(countFiles(done) - countFiles(lost), "file")}`);
+  if (restored.length === 0) return;
+  const withoutExpiry = countFiles(restored.filter(({ hasExpiry }) => !hasExpiry));
+  notify(withExpiryNotes(`Restored ${plural(countFiles(restored), "file")}`, { withoutExpiry }));
 }
 
 async function lastKept(kept, path) {

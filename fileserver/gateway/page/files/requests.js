@@ -15,6 +15,8 @@ const COMPARED_BYTES = 8 << 20;
  */
 
 const LISTED_AT_ONCE = 10_000;
+/** The first cluster version that accepts `Expires-In: keep`. */
+const KEEP_VERSION = 7;
 
 /** The file has changed, or was created or deleted, since the user saw it. */
 export class Conflict extends Error {
@@ -27,10 +29,12 @@ export class Conflict extends Error {
 
 export class Files {
   #servers;
+  #cluster;
   #settings;
 
-  constructor(servers, settings) {
+  constructor(servers, cluster, settings) {
     this.#servers = servers;
+    this.#cluster = cluster;
     this.#settings = settings;
   }
 
@@ -112,14 +116,14 @@ export class Files {
    * Write a file if it still has the given version, and return the new one. Null: if there is no such file.
    *
    * @param {BodyInit} content
-   * @param {number|null} expiresAtMs when the file expires; null for never
-   * @param {string|null} mode what `remove` has returned; a file that exists keeps its mode and other attributes
+   * @param {string|null} mode what `remove` has returned; a file that exists keeps its expiry, mode and other attributes
    * @throws {Conflict}
    */
-  async write(path, content, version, expiresAtMs = null, mode = null) {
+  async write(path, content, version, mode = null) {
+    const headers = await this.writeHeaders(path, version);
     const answer = await this.#servers.request(fileTarget(path), {
       method: "PUT",
-      headers: { ...this.headers(version, expiresAtMs), "Keep-Attributes": "true", ...(mode && { "File-Mode": mode }) },
+      headers: { ...headers, "Keep-Attributes": "true", ...(mode && { "File-Mode": mode }) },
       body: new Blob([content]), // A string would get the type text/plain, which the server keeps.
       accept: [404, 412],
     });
@@ -201,9 +205,19 @@ export class Files {
   }
 
   /** Return the headers of a change to a file of this version. Null: there must be no such file. */
-  headers(version, expiresAtMs = null) {
+  headers(version) {
     const condition = version === null ? { "If-None-Match": "*" } : { "If-Match": `"${version}"` };
-    return { ...this.clientName(), ...condition, ...expiry(expiresAtMs) };
+    return { ...this.clientName(), ...condition };
+  }
+
+  /** Return the `headers` of a write that preserves the file's deadline. Call this just before sending it. */
+  async writeHeaders(path, version) {
+    const headers = this.headers(version);
+    if (version === null) return headers;
+    if ((await this.#cluster.version()) >= KEEP_VERSION) return { ...headers, "Expires-In": "keep" };
+    // An older cluster has to be sent the remaining time, which misses any change of the expiry during the write.
+    const current = await this.info(path);
+    return { ...headers, ...expiry(current?.expiresAtMs ?? null) };
   }
 
   /** Return the header that says who makes a change. */

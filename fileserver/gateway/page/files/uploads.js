@@ -67,10 +67,7 @@ export class Uploads {
     const present = await this.#filesInTheWay(chosen, folder);
     const uploads = chosen
       .filter(({ path }) => !(path.endsWith("/") && present.has(path)))
-      .map(({ file, path }) => {
-        const { version = null, expiresAtMs = null } = present.get(path) ?? {};
-        return { file, path, folder, version, expiresAtMs };
-      });
+      .map(({ file, path }) => ({ file, path, folder, version: present.get(path)?.version ?? null }));
     const existing = uploads.filter(({ version }) => version !== null).map(({ path }) => path);
     const answer = existing.length > 0 ? await askToReplace(existing) : "replace";
     const wanted = uploads.filter(({ version }) => version === null || answer === "replace");
@@ -120,14 +117,15 @@ export class Uploads {
   }
 
   async #upload(upload, cancelled) {
-    const { file, path, version, expiresAtMs } = upload;
+    const { file, path, version } = upload;
     const { servers, cluster, files } = this.#page;
     const limit = cluster.state?.max_file_bytes ?? Infinity;
     if (file.size > limit) throw new Error(`It has ${size(file.size)}; the cluster accepts up to ${size(limit)}.`);
     if (whyInvalidPath(path) !== null) throw new Error(whyInvalidPath(path));
     const show = (sent) => this.#progress.advance(upload, sent);
+    const writeHeaders = await files.writeHeaders(path, version);
     const sendTo = (base, givenUp) => {
-      const headers = { ...servers.headers(base, "PUT"), ...files.headers(version, expiresAtMs) };
+      const headers = { ...servers.headers(base, "PUT"), ...writeHeaders };
       return send(new URL(fileTarget(path), base), file, headers, show, [givenUp, cancelled]);
     };
     show(0);

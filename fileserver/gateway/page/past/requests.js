@@ -15,6 +15,7 @@ import { Conflict, fileTarget, queryOf } from "../files/requests.js";
 /** During an upgrade, a server may not know these routes, or the cluster may not have rules yet. */
 const TOO_OLD = [400, 404];
 const LISTED_AT_ONCE = 1000;
+const LOCK_ATTRIBUTE = "quintet-lock";
 
 /** The files aren't completely known at the time that the user wants. */
 export class Unknown extends Error {
@@ -74,6 +75,14 @@ export class Kept {
       }));
   }
 
+  /** Return whether a version of a file is a lock. That stands for a running process, so it is never restored. */
+  async isLock(path, version) {
+    const target = fileTarget(path, { before: version + 1, limit: 1 }, "versions");
+    const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD });
+    const found = ok ? body.versions[0] : undefined;
+    return found?.version === version && found.attributes?.[LOCK_ATTRIBUTE] === "1";
+  }
+
   /** Yield the deleted files below a folder in parts: `{path, version, size, atMs}`, with their last kept versions. */
   async *deleted(prefix, { limit = LISTED_AT_ONCE, signal = null } = {}) {
     for (let after = ""; after !== null;) {
@@ -118,26 +127,33 @@ export class Kept {
   /**
    * Bring back a version of a file if it still has the `present` one, or with null doesn't exist.
    *
-   * @returns whether a rule or the history still has the version
+   * @returns `{hasExpiry}`; null if neither a rule nor the history still has the version
    * @throws {Conflict}
    */
   async revert(path, version, present) {
-    const { ok, status } = await this.#change("POST", fileTarget(path, { version }, "revert"), {
+    const { ok, status, headers } = await this.#change("POST", fileTarget(path, { version }, "revert"), {
       headers: this.#files.headers(present),
       accept: [404, 412],
     });
-    if (status !== 412) return ok;
+    if (ok) return { hasExpiry: Number(headers.get("Expires-In")) > 0 };
+    if (status === 404) return null;
     // A first try may have succeeded although its answer got lost.
     const content = await this.#files.readBlob(path, version);
-    if (content !== null && (await this.#files.has(path, content))) return true;
-    throw new Conflict((await this.#files.info(path))?.version ?? null);
+    const current = await this.#files.info(path);
+    if (content !== null && (await this.#files.has(path, content))) return { hasExpiry: Boolean(current?.expiresAtMs) };
+    throw new Conflict(current?.version ?? null);
   }
 
-  /** Make a folder what it was at a version. Return how many files have `changed`, and the version `before`. */
+  /**
+   * Revert a folder to a version.
+   *
+   * @returns the version `before`, and how many files have `changed`, are back `withoutExpiry`, or stay `expired`
+   */
   async revertFolder(prefix, at, skipsUnknown) {
     const query = queryOf({ prefix, at, skip_unknown: skipsUnknown || null });
     const { body } = await this.#change("POST", `revert${query}`, { as: "json" });
-    return { changed: body.changed, before: body.before.version };
+    const { changed, expired = 0, without_expiry: withoutExpiry = 0 } = body;
+    return { changed, expired, withoutExpiry, before: body.before.version };
   }
 
   #change(method, target, options = {}) {

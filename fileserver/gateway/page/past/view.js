@@ -1,6 +1,7 @@
 /** The past of a folder: its deleted files, or its state at an earlier time, and the way back to either. */
 
 import { fileAddress, folderAddress, pastAddress } from "../addresses.js";
+import { withExpiryNotes } from "../file/expiry.js";
 import { restore } from "../files/bulk.js";
 import { download } from "../files/downloads.js";
 import { keyOf } from "../files/listing.js";
@@ -189,14 +190,15 @@ export class PastView {
       buttons: [{ name: "revert", text: "Revert", kind: "danger" }],
     });
     if (!pressed) return;
-    const { changed, before } = await kept.revertFolder(folder, version, Boolean(unknown));
+    const result = await kept.revertFolder(folder, version, Boolean(unknown));
+    const { changed, before } = result;
     const undo = () =>
       attempt(async () => {
-        await kept.revertFolder(folder, before, Boolean(unknown));
-        notify("The revert is undone");
+        const undone = await kept.revertFolder(folder, before, Boolean(unknown));
+        notify(withExpiryNotes("The revert is undone", undone));
       });
-    if (changed === 0) notify("The folder is like that already");
-    else notify(`Reverted ${plural(changed, "file")}`, { action: { text: "Undo", run: undo } });
+    if (changed === 0) notify(withExpiryNotes("The folder is like that already", result));
+    else notify(withExpiryNotes(`Reverted ${plural(changed, "file")}`, result), { action: { text: "Undo", run: undo } });
     location.hash = folderAddress(folder);
   }
 
