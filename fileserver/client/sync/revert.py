@@ -17,7 +17,7 @@ from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, explaining_gaps, find_instant
 from fileserver.client.selection.choosing import Selection, select
-from fileserver.client.selection.clashes import ClashError, namesakes_in, obstacles_among, refuse_clash
+from fileserver.client.selection.clashes import ClashError, existing, namesakes_in, obstacles_among, refuse_clash
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.kinds import KINDS, LOCK
 from fileserver.client.selection.pattern_mistakes import corrected
@@ -170,7 +170,12 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
             done += len(part)
         except ClientError as error:
             is_missing = isinstance(error, NoSuchFileError)
-            if len(part) > 1 and (is_missing or error.reason is Reason.TOO_MUCH_WORK):
+            remaining = await _without_vanished(session, part) if is_missing else part
+            if not remaining:
+                continue
+            if len(remaining) < len(part):
+                parts.append(remaining)
+            elif len(part) > 1 and (is_missing or error.reason is Reason.TOO_MUCH_WORK):
                 parts += _cut(part, len(part) // 2)
             elif is_missing and part[0].old is None:
                 continue  # Somebody else has deleted the file since it was listed.
@@ -187,6 +192,13 @@ def _cut(part: list[Difference], at: int) -> tuple[list[Difference], list[Differ
     if database_start > 0:
         at = database_start
     return part[at:], part[:at]
+
+
+async def _without_vanished(session: AnySession, part: list[Difference]) -> list[Difference]:
+    """Leave out the files that have expired, or are deleted already. Bisecting would take log entries for each."""
+    may_vanish = {name for name, old, new in part if old is None or (new is not None and new.deadline_us)}
+    present = await existing(session, sorted(may_vanish))
+    return [each for each in part if each.name in present or each.name not in may_vanish]
 
 
 def _commands_for(difference: Difference) -> tuple[Command, ...]:

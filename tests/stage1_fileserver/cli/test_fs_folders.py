@@ -10,7 +10,10 @@ import pytest
 from fileserver.cli import fs as program
 from fileserver.client import Client, name_of
 from fileserver.client.core.connection import Connection
+from fileserver.client.session import run
+from fileserver.client.sync.revert import Difference, revert_files
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from fileserver.model.files import File
 from tests.support.programs import one_line
 
 pytestmark = pytest.mark.full
@@ -262,3 +265,15 @@ def test_files_that_keep_vanishing_cost_few_log_entries(fs, client, monkeypatch,
     assert client.status()["last_index"] - before < 50
     assert len(client.list("big/")) == left
     assert len(client.list("to/")) == made
+
+
+def test_a_revert_skips_all_vanished_files_at_once(client):
+    fill(client, "new/", 200)
+    listed = client.list("new/")
+    differences = [Difference(each.name, None, File(each.version, 0, 0, b"")) for each in listed]
+    for each in listed[::10]:
+        client.delete(each.name)
+    before = client.status()["last_index"]
+    assert run(revert_files(client.session, b"new/", differences)) == 180
+    assert client.status()["last_index"] - before < 10
+    assert not client.list("new/")
