@@ -47,6 +47,7 @@ from fileserver.model.files import (
     deadline_after,
     size_in,
 )
+from fileserver.model.keeping import tombstones
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet, skipped_between
@@ -56,6 +57,7 @@ from fileserver.model.versions import (
     STAGING_DEADLINES_SINCE,
     UNUSED_BYTES_COUNT_SINCE,
     VERSION_4,
+    VERSION_7,
 )
 from fileserver.store.commands.executor import execute_batch
 from fileserver.store.content.blob_table import Sealer
@@ -249,7 +251,11 @@ class Store(State):
                 date_us = self.dates.date_batch(deadline_us, 0, self.date_us)
             else:
                 date_us = min(self.date_us + deadline_us - self.dated_clock_us, DATE_US_MAX)
-            change = FileChange(name, self.table.get(name), None, version, version, date_us, deadline_us)
+            file = self.table.get(name)
+            assert file is not None, "only files have deadlines"
+            change = FileChange(name, file, None, version, version, date_us, deadline_us)
+            if self.cluster_version >= VERSION_7:
+                change = change._replace(tombstone_attributes=tombstones.after_expiry(file, date_us))
             self.kept.record(change._replace(old_unused_bytes=self.table.unused.get(name, 0)))
 
     def upgrade(self, cluster_version: int) -> None:

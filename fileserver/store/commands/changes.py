@@ -45,12 +45,13 @@ from fileserver.model.files import (
     attributes_bytes,
     deadline_after,
 )
+from fileserver.model.keeping import tombstones
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import after_revert
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
-from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4
+from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4, VERSION_7
 from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, SharedFile
 from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
 from fileserver.store.content.medium import is_equal, number_bytes, sealable_bytes, sealed
@@ -379,7 +380,10 @@ class Changes:
             kept.put(row._replace(attributes=attributes))
 
     def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
-        """Return the files with a prefix that were different at a version, as they were then, except for locks."""
+        """Return the files with a prefix that were different at a version, as they were then.
+
+        Locks and files that have expired are left out.
+        """
         self._authorize(prefix, self.rights.write)
         past = Past(self._state)
         if error := past.nonexistent(at) or past.unknown((prefix,), at):
@@ -392,6 +396,8 @@ class Changes:
         changed = []
         for name, then in files:
             now = self._lookup(name)
+            if now is None and then is not None and tombstones.EXPIRED_MARK in self._removal_of(name, then):
+                continue
             reverted = after_revert(then, now)
             if reverted is not now:
                 changed.append((name, reverted))
@@ -407,6 +413,23 @@ class Changes:
             self.effects[-1].new_layout = layout
             self._layouts[new.version] = layout
         return new
+
+    def deadline_after_revert(self, name: Name, file: File) -> int:
+        """Return the deadline for a version that comes back: the current file's, or else one from its tombstone."""
+        current = self._lookup(name)
+        if current is not None:
+            return current.deadline_us
+        return self.deadline_us(tombstones.recorded_ttl(self._removal_of(name, file)))
+
+    def _removal_of(self, name: Name, file: File) -> Attributes:
+        if self._state.cluster_version < VERSION_7:
+            return ()
+        return self._state.kept.removal_after(name, file.version)
+
+    @property
+    def reverts_keep_expiry(self) -> bool:
+        """Whether all ways to bring back a version preserve the expiry, and not just `Revert`."""
+        return self._state.cluster_version >= VERSION_7
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
         """Bring back a kept version."""

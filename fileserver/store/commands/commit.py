@@ -13,8 +13,9 @@ import attrs
 from fileserver.model.contents import pieces_of
 from fileserver.model.events import Amendment, EventKind
 from fileserver.model.files import File, Name, without_times
+from fileserver.model.keeping import tombstones
 from fileserver.model.users import Rights
-from fileserver.model.versions import VERSION_4
+from fileserver.model.versions import VERSION_4, VERSION_7
 from fileserver.store.content.layout import STEPS_PER_PIECE, Layout
 from fileserver.store.content.undo import Range, undo_record
 from fileserver.store.meter import Work
@@ -151,6 +152,8 @@ class Commit:
             change = FileChange(
                 effect.name, old, new, version, *common, effect.kind is APPEND, _unused_in(effect.old_layout)
             )
+            if new is None and old is not None and state.cluster_version >= VERSION_7:
+                change = change._replace(tombstone_attributes=tombstones.after_deletion(old, state.clock_us))
             if source and source.is_moved and state.cluster_version >= VERSION_4:
                 if source.name != effect.name:
                     renames[version] = source

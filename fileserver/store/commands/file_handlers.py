@@ -164,7 +164,10 @@ def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int
     attributes = changes.overwriting(target, requested)
     if isinstance(command, commands.Copy):
         return changes.copy(name, file, target, attributes).version
-    return changes.copy_version(name, file, target, attributes).version
+    deadline_us = 0
+    if target == name and changes.reverts_keep_expiry:  # This is how S3 clients revert a file.
+        deadline_us = changes.deadline_after_revert(name, file)
+    return changes.copy_version(name, file, target, attributes, deadline_us).version
 
 
 def rename(command: commands.Rename, changes: Changes) -> int:

@@ -159,9 +159,9 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.SetLifecycle():
             kept_handlers.set_lifecycle(command, changes)
         case commands.Revert():
-            current = changes.open(command.name)
-            deadline_us = current.deadline_us if current else 0
+            changes.open(command.name)  # A missing permission takes precedence over a missing version.
             file = require_version(changes.read_version(command.name, command.version), ANY_VERSION)
+            deadline_us = changes.deadline_after_revert(command.name, file)
             return changes.revert(command.name, file, deadline_us).version
         case commands.RevertAll():
             return kept_handlers.revert_all(command, changes)

@@ -11,6 +11,7 @@ from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name, Origin, unfold_origin
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
+from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
@@ -49,8 +50,10 @@ def revert_all(command: commands.RevertAll, changes: Changes) -> Work[int]:
     def revert(name: Name, file: File | None) -> None:
         if file is None:
             changes.delete(name)
+        elif changes.reverts_keep_expiry:
+            changes.revert(name, file, changes.deadline_after_revert(name, file))
         else:
-            changes.revert(name, file, 0)  # The expiry may be part of the damage.
+            changes.revert(name, file, 0)
 
     yield from changes.meter.for_each(files, lambda each: revert(*each))
     return len(files)
@@ -243,7 +246,8 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
     previous = kept.index.last_of(name)
     if previous is not None and previous.flags & KEPT:
         start = Instant(previous.until, previous.until_us) if previous.id == previous.version else previous.began
-        version = _replace_unkept(name, kept.file_of(previous), changes)
+        uncovered = kept.file_of(previous)._replace(deadline_us=_uncovered_deadline_us(file, row, changes))
+        version = _replace_unkept(name, uncovered, changes)
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
@@ -258,6 +262,16 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         erasing.hide(state.history, file.version, state.version)
     if start is not None and next(kept.rules.covering(name), None):
         kept.rules.add_gap(name, (*start, state.version, state.date_us))
+
+
+def _uncovered_deadline_us(current: File | None, removed: Row | None, changes: Changes) -> int:
+    """Return the deadline of the version that takes the place of the current file or of a tombstone."""
+    if not changes.reverts_keep_expiry:
+        return 0
+    if current is not None:
+        return current.deadline_us
+    assert removed is not None, "without a file, a tombstone was removed"
+    return changes.deadline_us(recorded_ttl(removed.attributes))
 
 
 def _replace_unkept(name: Name, file: File | None, changes: Changes) -> int:

@@ -523,7 +523,7 @@ def test_no_removal_hides_an_instant_whose_versions_are_all_there(store, monkeyp
     prune(store)
     assert state_at(store, b"s/", 3) == {b"s/a": b"good", b"s/b": b""}
     assert run(store, propose(RevertAll(b"s/", 3))) == [32]
-    assert (store.files, store.lookup(b"s/a").deadline_us) == (2, 0)
+    assert (store.files, store.lookup(b"s/a").deadline_us) == (2, 60 * SECOND_US)
 
 
 def test_a_folder_is_listed_only_if_it_had_a_file(store):
@@ -539,7 +539,7 @@ def test_a_revert_is_one_transaction_that_moves_no_content_and_can_be_undone(sto
     after = state_at(store, b"s/", 7)
     assert run(store, propose(RevertAll(b"s/", 3)), propose(RevertAll(b"s/", 3))) == [3, 0]
     assert (state_at(store, b"s/", 8), store.sealer.next_number) == (before, blob_number)
-    assert not store.lookup(b"s/a").deadline_us
+    assert store.lookup(b"s/a").deadline_us == 50 * SECOND_US
     assert (run(store, propose(RevertAll(b"s/", 7))), state_at(store, b"s/", store.version)) == ([3], after)
 
 

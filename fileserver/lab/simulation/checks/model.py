@@ -57,7 +57,7 @@ from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
-from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION, VERSION_7
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 from fileserver.store.formats.batches import decode_batch
 
@@ -179,6 +179,8 @@ class FilesModel:
         self.forgotten_deletes: set[int] = set()
         """For the same reason, it may drop what these changes have deleted."""
         self.cluster_version = PREVIOUS_VERSION
+        self._ttls: dict[int, int] = {}
+        """For each removal of an expiring file, by version: the seconds that the file gets if it comes back."""
         self.clock_us = 0
         self.last_backup_us = 0
         self.first_date_us = self.first_date_index = 0
@@ -263,6 +265,7 @@ class FilesModel:
             effect = self._effects.pop()
             self.kept.record(effect, self.version, effect.old.deadline_us)
             self._move_date(effect.old.deadline_us)
+            self._note_ttl(self._date_us - effect.old.modified_us)
         self._note_moment(index)
 
     def apply(self, index: int, clock_us: int, session: int, payload: bytes, count: int | None = None) -> list[Applied]:
@@ -471,6 +474,9 @@ class FilesModel:
         if old.version:
             self.replaced[old.version] = self.version, old.content
             self.last_states[old.version] = old
+        self._ttls.pop(self.version, None)
+        if what is EventKind.DELETE and old.deadline_us:
+            self._note_ttl(old.deadline_us - self.clock_us)
         left = self._become(index, name, new, 0 if new is NEVER_WAS else self.version)
         if what is EventKind.EXPIRE:
             left = attrs.evolve(left, clock_us=old.deadline_us)
@@ -884,10 +890,31 @@ class FilesModel:
         if file is None:
             return NOT_FOUND
         if isinstance(command, c.Revert):
-            return self._revert(index, name, file, self.past[name][-1].deadline_us)
+            return self._revert(index, name, file, self._reverted_deadline(name, file))
         file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
         copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
+        if command.target == name and self.cluster_version >= VERSION_7:
+            copy = attrs.evolve(copy, deadline_us=self._reverted_deadline(name, file))
         return self._link(index, command.target, copy, is_moved=False)
+
+    def _note_ttl(self, duration_us: int) -> None:
+        if self.cluster_version >= VERSION_7:
+            self._ttls[self.version] = max(-(-duration_us // 1_000_000), 1)
+
+    def _removal_of(self, name: bytes, file: FileState) -> int:
+        """Return the first tombstone after a version; 0 if there is none."""
+        removals = (entry.id for entry in self.kept.of(name) if entry.kind is VersionKind.TOMBSTONE)
+        return next((version for version in removals if version > file.version), 0)
+
+    def _has_expired(self, name: bytes, file: FileState) -> bool:
+        removal = self._removal_of(name, file)
+        return removal in self._ttls and self.changes[removal].what is EventKind.EXPIRE
+
+    def _reverted_deadline(self, name: bytes, file: FileState) -> int:
+        current = self.past[name][-1]
+        if current.version:
+            return current.deadline_us
+        return self._deadline(self._ttls.get(self._removal_of(name, file), 0))
 
     def _revert(self, index: int, name: bytes, file: FileState, deadline_us: int) -> int:
         new = attrs.evolve(file, deadline_us=deadline_us, modified_us=self._date_us, renamed_us=0, made_by=0)
@@ -912,6 +939,8 @@ class FilesModel:
             is_unchanged = now.version and then is not None and then.is_like(now)
             if is_unchanged or now.is_held_lock:
                 continue
+            if then is not None and not now.version and self._has_expired(name, then):
+                continue
             if then is not None and LOCK_MARK not in then.attributes:
                 changed[name] = then
             elif now.version:
@@ -922,6 +951,8 @@ class FilesModel:
         for name, then in changed.items():
             if then is None:
                 self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
+            elif self.cluster_version >= VERSION_7:
+                self._revert(index, name, then, self._reverted_deadline(name, then))
             else:
                 self._revert(index, name, then, 0)
         return self.version - before
@@ -991,7 +1022,10 @@ class FilesModel:
         remaining = kept.of(name)
         previous = remaining[-1].file if remaining else None
         if previous:
-            restored = attrs.evolve(previous, deadline_us=0, renamed_us=self._date_us, made_by=0)
+            deadline_us = self._deadline(self._ttls.get(command.id, 0))
+            if file.version and self.cluster_version >= VERSION_7:
+                deadline_us = file.deadline_us
+            restored = attrs.evolve(previous, deadline_us=deadline_us, renamed_us=self._date_us, made_by=0)
             self._link(index, name, restored, is_moved=False)
         elif file.version:
             self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")

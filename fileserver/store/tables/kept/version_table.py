@@ -29,7 +29,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.model.contents import Content, memory_of, pieces_of, size_of, slice_from_end, unused_bytes
-from fileserver.model.files import VERSION_MAX, File, Name
+from fileserver.model.files import VERSION_MAX, Attributes, File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Instant, KeepRule, RuleState
 from fileserver.model.names import path_ranges, stem_of
 from fileserver.model.quotas import Growth
@@ -76,6 +76,7 @@ class FileChange(NamedTuple):
     is_renamed: bool = False
     """Whether the old content is charged under another name from now on."""
     only_times: bool = False
+    tombstone_attributes: Attributes = ()
 
     @property
     def kept_bytes(self) -> int:
@@ -119,6 +120,11 @@ class VersionTable:
         """Return the row with this version or id."""
         row = self.index.last_of(name, version)
         return row if row is not None and version in (row.id, row.version) else None
+
+    def removal_after(self, name: Name, version: int) -> Attributes:
+        """Return the attributes of a file's first tombstone after a version, if there is one."""
+        tombstone = self.index.next_of(name, version, TOMBSTONE)
+        return () if tombstone is None else tombstone.attributes
 
     def file_of(self, row: Row) -> File:
         """Return a kept version with its content. It never expires."""
@@ -191,7 +197,7 @@ class VersionTable:
 
     def record(self, change: FileChange) -> None:
         """Keep what a change replaces if a rule says so, add the row of the change, and apply the limit of versions."""
-        name, old, new, version, since, date_us, clock_us, client, is_append, _, undo, _, _, only_times = change
+        name, old, new, version, since, date_us, clock_us, client, is_append, _, undo, _, _, only_times, _ = change
         index, rule = self.index, self.rules.in_force(name)
         if rule is None:
             return
@@ -226,6 +232,8 @@ class VersionTable:
                 row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
             elif new is None and last is None:
                 self.rules.revision += 1  # No version precedes the tombstone.
+            if new is None and change.tombstone_attributes:
+                row = row._replace(attributes=change.tombstone_attributes)
             rows.append(row)
         index.splice(end if replaced is None else place, replaced, rows)
         self._count(replaced, rows)
