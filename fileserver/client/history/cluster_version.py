@@ -6,7 +6,7 @@ from fileserver.client.errors import NotAppliedError, UnsupportedError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import status_in
 from fileserver.model.queries import GetStatus, ListFiles
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, VERSION_7
 
 
 async def require_upgraded(session: AnySession) -> None:
@@ -25,3 +25,8 @@ async def require_upgraded(session: AnySession) -> None:
         f"this needs cluster version {PREVIOUS_VERSION}, and the cluster uses {status.cluster_version}: "
         f"start all of its servers with release {FIRST_RELEASES[PREVIOUS_VERSION]} or later"
     )
+
+
+async def can_keep_deadlines(session: AnySession) -> bool:
+    """Return whether writes and folder reverts can preserve deadlines. Read first, so that the server has caught up."""
+    return status_in(await session.call(GetStatus())).cluster_version >= VERSION_7
