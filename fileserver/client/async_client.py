@@ -108,7 +108,10 @@ class AsyncClient(Operations):
         """Make the files with a prefix what they were then, as `Client.revert_all` does."""
         from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
 
-        count, _ = await revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown)
+        count, plan = await revert.revert_all(
+            self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown
+        )
+        plan.log_warnings()
         return count
 
     async def get(

@@ -421,8 +421,9 @@ class Client:
     def revert(self, name: bytes | str, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version.
 
-        Its expiry stays the same. Raises NoSuchFileError if the version can't be read, and BadRequestError if a file
-        and a folder would get the same name.
+        An existing file keeps its deadline. If a deleted file comes back without an expiry, a warning is logged.
+        Raises NoSuchFileError if the version can't be read, and BadRequestError for a released lock or if a file and a
+        folder would get the same name.
         """
         return run(self._core.revert(name, version))
 
@@ -432,12 +433,16 @@ class Client:
         """Make the files with a prefix what they were then, at one instant, and return how many have changed.
 
         Newer files are deleted. Raises UnknownPastError, and BadRequestError if over 5,000 files have changed since.
+        Existing files keep their deadlines, and files that have expired stay absent.
         If files are excluded or skipped, any number of others is reverted, in transactions of 500.
         Raises LockHeldError if a mount has locked a file that would change, or its database.
         """
         from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
 
-        count, _ = run(revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown))
+        count, plan = run(
+            revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown)
+        )
+        plan.log_warnings()
         return count
 
     def purge(self, name: bytes | str, version: int | None = None) -> int:

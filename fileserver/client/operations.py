@@ -354,14 +354,17 @@ class Operations:
 
     async def revert(self, name: bytes | str, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version."""
-        from fileserver.client.reverting import revert_version  # noqa: PLC0415 - few programs need it
+        from fileserver.client.reverting import log_permanent, revert_version  # noqa: PLC0415 - few programs need it
 
         encoded = encode_name(name)
         try:
-            return await revert_version(self.session, encoded, check_version(version))
+            reverted = await revert_version(self.session, encoded, check_version(version))
         except GoneError as error:
             text = encoded.decode("utf-8", "replace")
             raise NoSuchFileError(f"version {version} of {text} can't be read any more", text) from error
+        if reverted.was_absent and not reverted.exptime:
+            log_permanent([encoded])
+        return reverted.version
 
     async def purge(self, name: bytes | str, version: int | None = None) -> int:
         """Remove a file's earlier versions and deletions for good, or one of them, and return their number."""

@@ -7,16 +7,19 @@ owner or mode, the file keeps its present ones.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
-from fileserver.client.errors import NoSuchFileError
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
+from fileserver.client.history.cluster_version import can_keep_deadlines
 from fileserver.client.history.past import AnySession
 from fileserver.client.selection.clashes import refuse_clash
+from fileserver.client.selection.kinds import kind_of
 from fileserver.client.session import Download, Upload, expect
 from fileserver.model.answers import Details, Excerpt
-from fileserver.model.commands import Cas, Check, Command, Proposal, Revert
+from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, Command, Proposal, Revert
 from fileserver.model.files import VERSION_MAX, File, Name, after_edit
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.queries import Info, Query, ReadRange
@@ -32,20 +35,79 @@ class Streamer(AnySession, Protocol):
         """Begin to send a change."""
 
 
+class Reverted(NamedTuple):
+    """The result of reverting one file."""
+
+    version: int
+    was_absent: bool
+    exptime: int
+    """The file's TTL; 0 if it never expires."""
+
+
 async def revert_version(
     session: Streamer, name: Name, version: int, if_version: int | None = None, conditions: Sequence[Command] = ()
-) -> int:
-    """Give a file the content and attributes of a version, and return its new version. Its expiry stays the same.
+) -> Reverted:
+    """Give a file the content and attributes of a version. An existing file keeps its deadline.
 
-    Raises NoSuchFileError or GoneError if the version can't be read, ClashError, and VersionError.
+    Raises NoSuchFileError or GoneError if the version can't be read, ClashError, VersionError, and BadRequestError if
+    a released lock would come back.
     """
     await refuse_clash(session, name, version)
+    before = await _current(session, name)
+    if not before.version:
+        await _refuse_lock(session, name, version)
     checks = conditions if if_version is None else (*conditions, Check(name, if_version))
-    with suppress(NoSuchFileError):
-        return expect(int, await session.call(Proposal((*checks, Revert(name, version)), is_transaction=bool(checks))))
-    current = File(0, 0, 0, b"")
-    with suppress(NoSuchFileError):
-        current = expect(Details, await session.call(Info(name))).file
+    proposal = Proposal((*checks, Revert(name, version)), is_transaction=bool(checks))
+    try:
+        new_version = expect(int, await session.call(proposal))
+    except NoSuchFileError:
+        new_version = await _write_again(session, name, version, if_version, conditions)
+    after = before
+    if before.deadline_us or not before.version:
+        with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
+            after = expect(Details, await session.call(Info(name))).file
+    has_just_expired = bool(before.deadline_us) and not after.deadline_us
+    return Reverted(new_version, was_absent=has_just_expired or not before.version, exptime=after.exptime(0))
+
+
+def describe_files(names: Sequence[Name]) -> str:
+    """Return the first name, and how many others there are."""
+    first = names[0].decode(errors="replace")
+    if len(names) == 1:
+        return first
+    return f"{first} and {len(names) - 1:,} more"
+
+
+def log_permanent(names: Sequence[Name]) -> None:
+    """Tell the user of a Python client which deleted files are back without an expiry."""
+    if names:
+        logging.getLogger("fileserver.client").warning("restored without an expiry: %r", describe_files(names))
+
+
+async def _current(session: AnySession, name: Name) -> File:
+    """Return a file without its content. A missing file has the version 0."""
+    try:
+        return expect(Details, await session.call(Info(name))).file
+    except NoSuchFileError:
+        return File(0, 0, 0, b"")
+
+
+async def _refuse_lock(session: AnySession, name: Name, version: int) -> None:
+    old = expect(Details, await session.call(Info(name, version=version))).file
+    kind = kind_of(name, old, is_past=True)
+    if kind is not None:
+        text = name.decode(errors="replace")
+        raise BadRequestError(f"version {version} of {text} belongs to {kind.noun}, which a revert never brings back")
+
+
+async def _write_again(
+    session: Streamer, name: Name, version: int, if_version: int | None, conditions: Sequence[Command]
+) -> int:
+    """Bring back a version that only the history has, and return the new version."""
+    can_keep = await can_keep_deadlines(session)
+    current = await _current(session, name)
+    # An older cluster could keep the deadline only for an edit, which would damage a file that a mount has open.
+    exptime = KEEP_EXPTIME if can_keep else current.exptime(0)
     required = current.version if if_version is None else if_version
     with await session.download(ReadRange(name, 0, VERSION_MAX, version, with_details=True)) as download:
         old = expect(Excerpt, download.item)
@@ -53,9 +115,7 @@ async def revert_version(
         if not attributes and not old.file.modified_us:
             # Release 0.4.0 recorded neither date nor attributes. The current ones at least keep a private file private.
             attributes = after_edit(current.attributes)
-        write = Cas(
-            name, old.content, required, current.exptime(0), after_overwrite(name, current.attributes, attributes)
-        )
+        write = Cas(name, old.content, required, exptime, after_overwrite(name, current.attributes, attributes))
         if not download.streamed_bytes:
             return expect(int, await session.call(Proposal((*conditions, write), is_transaction=bool(conditions))))
         with await session.upload((*conditions, write), old.file.size) as upload:

@@ -37,7 +37,8 @@ def require(condition: object, complaint: str) -> None:
 
 class File(NamedTuple):
     content: bytes
-    expires: bool = False
+    expires: bool | None = False
+    """In an intent, None allows both."""
     has_lock_mark: bool = False
     is_private: bool = False
     """Whether only the owner may read the file. The model demands that privacy stays, but never that it ends."""
@@ -51,7 +52,9 @@ class File(NamedTuple):
 
     def __repr__(self) -> str:
         kind = "private " * self.is_private + ("lock" if self.is_lock else "file")
-        remarks = " that expires" * self.expires + " with a lock's mark" * (self.has_lock_mark and not self.expires)
+        remarks = " that expires" * bool(self.expires) + " with a lock's mark" * (
+            self.has_lock_mark and not self.expires
+        )
         remarks += f" with the tags {self.tags}" * bool(self.tags)
         return f"a {kind} of {len(self.content)} bytes ({self.content[:12]!r}){remarks}"
 
@@ -109,6 +112,8 @@ class Intent:
 def is_as_wanted(file: File | None, wanted: File | None) -> bool:
     if file is None or wanted is None:
         return file is wanted
+    if wanted.expires is None:
+        wanted = wanted._replace(expires=file.expires)
     tags = file.tags if wanted.tags is None else wanted.tags
     return file == wanted._replace(is_private=wanted.is_private or file.is_private, tags=tags)
 

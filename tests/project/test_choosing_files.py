@@ -46,7 +46,7 @@ SAVE_EVERYTHING = {
 ASK_FOR_KINDS = {
     "backup/standby/reading.py:Side",
     "backup/standby/sending.py:Sender",
-    "client/sync/revert.py:revert_all",
+    "client/sync/revert.py:revert_at_once",
     "gateway/rest/routes/archives.py:zip_response",
 }
 """Functions that ask ``kind_of`` about each streamed file, or leave the work to the store, which knows locks."""

@@ -1,11 +1,14 @@
-"""Makes a folder what it was, except for locks and for files that are excluded or unknown.
+"""Makes a folder what it was, except for locks and for files that are excluded, unknown or expired.
 
 The command `RevertAll` takes a whole folder of limited size. In all other cases, the client compares two listings and
 reverts each file that differs. Either way nothing changes if a mount has locked such a file.
+
+Before cluster version 7, `RevertAll` makes files permanent, so it is used only for folders in which nothing expires.
 """
 
 from __future__ import annotations
 
+import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -13,9 +16,11 @@ from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError
-from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.cluster_version import can_keep_deadlines, require_upgraded
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, explaining_gaps, find_instant
+from fileserver.client.history.removals import find_removals
+from fileserver.client.reverting import describe_files, log_permanent
 from fileserver.client.selection.choosing import Selection, select
 from fileserver.client.selection.clashes import ClashError, existing, namesakes_in, obstacles_among, refuse_clash
 from fileserver.client.selection.exclusions import Exclusions
@@ -24,14 +29,15 @@ from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import expect
 from fileserver.model.answers import Contents
 from fileserver.model.commands import (
+    ANY_VERSION,
     TRANSACTION_COMMANDS_MAX,
+    Check,
     CheckUnlocked,
     Command,
     Delete,
     Proposal,
     Revert,
     RevertAll,
-    Touch,
 )
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
@@ -54,26 +60,52 @@ class Difference(NamedTuple):
     new: File | None
 
 
+class Plan(NamedTuple):
+    """What a revert changes, and what it leaves alone."""
+
+    changed: list[Difference]
+    """The files that have another version now. Some may have changed back."""
+    unknown: Unknown
+    expired: list[Name]
+    """The files that stay absent because they have expired."""
+    permanent: list[Name]
+    """The deleted files that come back without an expiry."""
+    suits_store: bool
+    """Whether `RevertAll` would treat every expiry correctly."""
+
+    def log_warnings(self) -> None:
+        """Tell the user of a Python client what the number of reverted files doesn't."""
+        log_permanent(self.permanent)
+        if self.expired:
+            logging.getLogger("fileserver.client").warning("expired, so not restored: %r", describe_files(self.expired))
+
+
 async def revert_all(
     session: AnySession, prefix: Name, at: When, exclude: str | Iterable[str], *, skips_unknown: bool
-) -> tuple[int, Unknown]:
-    """Revert the files with a prefix. Return how many have changed, and which were left alone as unknown."""
+) -> tuple[int, Plan]:
+    """Revert the files with a prefix. Return how many have changed, and the plan."""
     exclusions = Exclusions(exclude)
     is_partial = skips_unknown or bool(exclusions.patterns)
     instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
     await refuse_clash(session, prefix[: prefix.rfind(b"/") + 1], instant.version)
-    if not (exclusions.patterns or instant.unknown) and KINDS == (LOCK,):  # The store skips no other kind.
-        await require_upgraded(session)  # An older store would ignore the locks of mounts.
+    is_whole = not (exclusions.patterns or instant.unknown) and KINDS == (LOCK,)  # The store skips no other kind.
+    plan = await compare(session, prefix, instant.version, exclusions, skips_unknown=skips_unknown)
+    if is_whole and plan.suits_store:
         try:
-            async with explaining_gaps(session, prefix, instant.version, is_prefix=True):
-                command = RevertAll(prefix, instant.version)
-                reply = await patiently(session, lambda: session.call(Proposal((command,))))
-                return expect(int, reply), Unknown()
+            return await revert_at_once(session, prefix, instant.version), plan
         except GoneError:
             if not skips_unknown:
                 raise
-    differences, unknown = await compare(session, prefix, instant.version, exclusions, skips_unknown=skips_unknown)
-    return await revert_files(session, prefix, differences), unknown
+        plan = await compare(session, prefix, instant.version, exclusions, skips_unknown=True)
+    return await revert_files(session, prefix, await differences_in(session, plan)), plan
+
+
+async def revert_at_once(session: AnySession, prefix: Name, version: int) -> int:
+    """Revert a whole folder with one command, and return how many files have changed."""
+    await require_upgraded(session)  # An older store would ignore the locks of mounts.
+    command = RevertAll(prefix, version)
+    async with explaining_gaps(session, prefix, version, is_prefix=True):
+        return expect(int, await patiently(session, lambda: session.call(Proposal((command,)))))
 
 
 async def compare(
@@ -84,8 +116,8 @@ async def compare(
     *,
     skips_unknown: bool,
     warn: Callable[[str], None] = lambda _: None,
-) -> tuple[list[Difference], Unknown]:
-    """Return the files to revert, and the unknown ones. Raises ClientError, and ValueError for a mistaken pattern."""
+) -> Plan:
+    """Compare a folder with its past. Raises ClientError, and ValueError for a mistaken pattern."""
     folder = path_of(prefix[: prefix.rfind(b"/") + 1])
 
     async def list_paths() -> set[bytes]:
@@ -106,10 +138,24 @@ async def compare(
         if name not in then.names and is_doubtful and not await _was_absent(session, name, version):
             continue
         difference = Difference(name, then.get(name), now.get(name))
-        if difference.old is not difference.new and not await _is_same(session, difference):
+        if difference.old is not difference.new:
             differences.append(difference)
-    _refuse_clashes(then, now, differences)
-    return differences, then.unknown
+    absent = {each.name: each.old.version for each in differences if each.old and not each.new}
+    removals = await find_removals(session, prefix, absent)
+    changed = [each for each in differences if each.name not in removals.expired]
+    _refuse_clashes(then, now, changed)
+    permanent = absent.keys() - removals.expired
+    if await can_keep_deadlines(session):
+        permanent -= removals.with_ttl
+        suits_store = removals.expired <= removals.with_ttl  # Otherwise some expired before the upgrade.
+    else:
+        suits_store = not removals.expired and not now.has_expiring_files()
+    return Plan(changed, then.unknown, sorted(removals.expired), sorted(permanent), suits_store)
+
+
+async def differences_in(session: AnySession, plan: Plan) -> list[Difference]:
+    """Return the files to revert, without those that have changed back."""
+    return [each for each in plan.changed if not await _is_same(session, each)]
 
 
 async def _was_absent(session: AnySession, name: Name, version: int) -> bool:
@@ -202,5 +248,9 @@ async def _without_vanished(session: AnySession, part: list[Difference]) -> list
 
 
 def _commands_for(difference: Difference) -> tuple[Command, ...]:
-    name, old, _ = difference
-    return (Delete(name),) if old is None else (Revert(name, old.version), Touch(name, 0))
+    name, old, new = difference
+    if old is None:
+        return (Delete(name),)
+    if new is not None and new.deadline_us:  # If the file expires before the commit, it must stay absent.
+        return Check(name, ANY_VERSION), Revert(name, old.version)
+    return (Revert(name, old.version),)

@@ -44,6 +44,23 @@ def get_earlier_folder(world, folder, age, deletes, pattern):
     )
 
 
+def _reverted(model, name, old):
+    """An existing file keeps its expiry. A deleted one gets that which its tombstone has recorded, if any."""
+    if name in model.tree.files:
+        expires = model.tree.files[name].expires
+    elif any(it.tree.files.get(name, old).expires for it in model.instants):
+        expires = None
+    else:
+        expires = False
+    return old._replace(expires=expires, tags=None)  # The past has each version's last tags.
+
+
+def file_revert(model, name, old, may_fail):
+    if old.has_lock_mark and name not in model.tree.files:
+        return Intent(obstacle=f"{name} was a lock")
+    return Intent({name: _reverted(model, name, old)}, may_fail=may_fail, may_exceed_quota=True)
+
+
 @step("revert", name=NAMES, age=AGES, is_recursive=(False, True))
 def revert_file(world, name, age, is_recursive):
     model = world.model
@@ -51,7 +68,7 @@ def revert_file(world, name, age, is_recursive):
     assume(name in then.tree.files)
     old, now = then.tree.files[name], model.tree.files.get(name, File(b""))
     may_fail = not model.knows(then) or have_clash(model.tree.names() | {name}, near=name)
-    intent = Intent({name: old._replace(expires=now.expires, tags=None)}, may_fail=may_fail, may_exceed_quota=True)
+    intent = file_revert(model, name, old, may_fail)
     if is_recursive:  # The name then has to be that of a file only, and locks of both kinds are respected.
         assume(not any(each.tree.has_folder(f"{name}/") for each in model.instants))
         if old.has_lock_mark or now.is_lock:
@@ -80,9 +97,9 @@ def check_revert(world, folder, age, pattern, run):
     changes = dict.fromkeys(now.data_under(folder))
     for name, file in old.under(folder).items():
         if not file.has_lock_mark and not now.has_lock(name):
-            changes[name] = file._replace(expires=False, tags=None)  # The past has each version's last tags.
+            changes[name] = _reverted(model, name, file)
     changes = included(changes, folder, pattern)
-    same = {name for name, file in now.files.items() if changes.get(name) == file._replace(expires=False, tags=None)}
+    same = {name for name, file in now.files.items() if changes.get(name) == file._replace(tags=None)}
     # A lock that `touch` has made permanent still has the version that it had then.
     same |= {name for name in changes if _is_former_lock(old.files.get(name), now.files.get(name))}
     locked = locked_in_mount(world, changes.keys() - same)

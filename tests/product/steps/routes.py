@@ -8,7 +8,7 @@ from zipfile import ZipFile
 from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_clash, require
 from tests.product.steps import step
 from tests.product.steps.files import EMPTY, check_read
-from tests.product.steps.past import AGES, check_revert
+from tests.product.steps.past import AGES, check_revert, file_revert
 from tests.product.ways import ways_to
 from tests.product.world import Computed, assume
 
@@ -73,9 +73,9 @@ def revert_through_http(world, name):
     assume(old and old.content == world.admin(world.here).read(world.top + name, version=versions[-1]).content)
     lookup = f"$(fs {world.here.name} admin versions '{world.top + name}' | tail -1 | awk '{{print $1}}')"
     target = Computed(f"/revert/{path}?version={versions[-1]}", f"/revert/{path}?version={lookup}")
-    new = File(old.content, world.model.tree.files.get(name, EMPTY).expires, old.has_lock_mark, tags=None)
+    new = File(old.content, has_lock_mark=old.has_lock_mark)
     may_fail = have_clash(world.model.tree.names(), near=name)
-    world.expect(_request(world, "POST", target), Intent({name: new}, may_fail=may_fail, may_exceed_quota=True))
+    world.expect(_request(world, "POST", target), file_revert(world.model, name, new, may_fail))
 
 
 @step(folder=FOLDERS)

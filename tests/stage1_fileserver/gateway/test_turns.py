@@ -8,10 +8,10 @@ from types import SimpleNamespace
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.sync.revert import compare
 from fileserver.gateway.s3.api.buckets import list_buckets
-from fileserver.model.answers import FilePage, FoundInstant
+from fileserver.model.answers import FilePage, FoundInstant, Status
 from fileserver.model.files import FOLDER, File
 from fileserver.model.keeping.kept import Instant
-from fileserver.model.queries import ListFiles
+from fileserver.model.queries import GetStatus, ListFiles
 from tests.stage6_speed.counting import lines_run
 
 FILE = File(1, 0, 0, b"")
@@ -40,6 +40,8 @@ def test_a_revert_spends_little_on_unchanged_files() -> None:
         page = FilePage([(b"a/b/%d" % number, FILE) for number in range(count)], 0)
 
         async def call(request):
+            if isinstance(request, GetStatus):
+                return Status({"cluster_version": 6})
             return [page] if isinstance(request, ListFiles) else FoundInstant(Instant(1, 1))
 
         comparison = compare(SimpleNamespace(call=call), b"a/", 1, Exclusions(["*.tmp"]), skips_unknown=False)

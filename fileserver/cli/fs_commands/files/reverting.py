@@ -24,13 +24,21 @@ from fileserver.client import BadRequestError, Client, ClientError, GoneError, N
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.history.past import Located, is_folder_name, locate
-from fileserver.client.reverting import revert_version
+from fileserver.client.reverting import Reverted, describe_files, revert_version
 from fileserver.client.selection.choosing import Selection, select, select_file
 from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import expect, run
-from fileserver.client.sync.revert import TRANSACTION_FILES, Difference, compare, revert_files
+from fileserver.client.sync.revert import (
+    TRANSACTION_FILES,
+    Difference,
+    Plan,
+    compare,
+    differences_in,
+    revert_at_once,
+    revert_files,
+)
 from fileserver.model.answers import Details
 from fileserver.model.commands import CheckUnlocked
 from fileserver.model.errors import Reason
@@ -69,10 +77,12 @@ def revert(
 ) -> None:
     """Bring back an earlier version of a file or folder.
 
-    A file gets the content and attributes that it had then and a new version, which is printed. Its expiry stays the
-    same. With -r, files that didn't exist then are deleted, and those that are brought back never expire. Locks are
-    left alone. Up to 5,000 changed files are reverted at one instant (500 if others are excluded or skipped), and more
-    in parts. If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
+    A file gets the content and attributes that it had then and a new version, which is printed. An existing file keeps
+    its deadline. If a deleted file comes back without an expiry, a note says so.
+
+    With -r, files that didn't exist then are deleted. Locks are left alone, and files that have expired stay absent.
+    Up to 5,000 changed files are reverted at one instant (500 if others are excluded or skipped), and more in parts.
+    If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
 
     A version that only the history has is written again, and the exit status is 3 if somebody else changes the file at
     the same moment.
@@ -97,7 +107,7 @@ def revert(
 
 def _revert_version(client: Client, name: bytes, version: int) -> None:
     with explaining_absence(client, name, version):
-        print(run(revert_version(client.session, name, version)))
+        _report_file(name, run(revert_version(client.session, name, version)))
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
         if is_terminal(sys.stderr) and not client.info(name).attributes:
             old = expect(Details, run(client.session.call(Info(name, version=version)))).file
@@ -140,8 +150,24 @@ def _revert_file(client: Client, name: bytes, at: int, *, respects_locks: bool) 
         undo = _undo("revert", name, "--version", str(client.stat(name).version))
     except NoSuchFileError:
         undo = _undo("rm", name)
-    print(run(revert_version(client.session, name, client.info(name, at=at).version, conditions=conditions)))
+    version = client.info(name, at=at).version
+    _report_file(name, run(revert_version(client.session, name, version, conditions=conditions)))
     warn(undo)
+
+
+def _report_file(name: bytes, reverted: Reverted) -> None:
+    print(reverted.version)
+    if not reverted.was_absent:
+        return
+    if reverted.exptime:
+        warn(f"{_shown(name)} expires in {reverted.exptime:,} s; use touch to change that")
+    else:
+        _report_permanent([name], "restored")
+
+
+def _report_permanent(names: Sequence[bytes], verb: str) -> None:
+    if names:
+        warn(f"{verb} without an expiry: {shown(describe_files(names), sys.stderr)}; use touch to set one")
 
 
 def _undo(command: str, name: bytes, *options: str) -> str:
@@ -154,10 +180,14 @@ def _revert_folder(client: Client, then: Located, options: _Options) -> None:
     folder = then.name
     patterns = options.exclusions.patterns
     is_whole = not (options.is_dry_run or patterns or then.instant.unknown)
-    differences = [] if is_whole else _differences(client, then, options)
+    plan = _plan(client, then, options)
     announce(then.instant)
+    if plan.expired:
+        expired = shown(describe_files(plan.expired), sys.stderr)
+        warn(f"expired, so not restored: {expired}; to recover such a file, revert it by name or use get --at")
     if options.is_dry_run:
-        for each in differences:
+        _report_permanent(plan.permanent, "would be restored")
+        for each in run(differences_in(client.session, plan)):
             print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
         return
     before = client.instant(folder, _END_OF_TIME, skip_unknown=True).version
@@ -165,18 +195,26 @@ def _revert_folder(client: Client, then: Located, options: _Options) -> None:
     if options.skips_unknown:
         selection.append("--skip-unknown")
     undo = _undo("revert -r", folder, *selection, "--at", str(before))
-    count = _revert_at_once(client, then) if is_whole else None
+    count = None
+    differences: list[Difference] = []
+    tries_at_once = is_whole and plan.suits_store
+    if tries_at_once:
+        try:
+            count = _revert_at_once(client, then)
+        except GoneError:  # A version has been removed since the comparison.
+            plan = _plan(client, then, options)
     if count is None:
-        if is_whole:
-            differences = _differences(client, then, options)
+        differences = run(differences_in(client.session, plan))
         # This comes first, because an interruption leaves only a part done.
-        if len(differences) > (0 if is_whole else TRANSACTION_FILES):
+        if len(differences) > (0 if tries_at_once else TRANSACTION_FILES):
             warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
         count = run(revert_files(client.session, folder, differences))
+    _report_permanent(plan.permanent, "restored")
     with suppress(ClientError):
         _report_expiring(client, folder)
     if not count:
-        warn(f"nothing was changed: the {'files' if is_whole else 'other files'} are as they were then")
+        which = "files" if is_whole and not plan.expired else "other files"
+        warn(f"nothing was changed: the {which} are as they were then")
         return
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
         unknown = client.instant(folder, before, skip_unknown=True).unknown
@@ -202,27 +240,25 @@ def _report_expiring(client: Client, folder: bytes) -> None:
 
 
 def _revert_at_once(client: Client, then: Located) -> int | None:
-    """Return how many files one command has reverted; None if there are too many, or some may be unknown."""
+    """Return how many files one command has reverted; None if there are too many."""
     try:
-        return client.revert_all(then.name, then.instant.version)
-    except (BadRequestError, GoneError) as error:
-        if isinstance(error, GoneError) or error.reason in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
+        return run(revert_at_once(client.session, then.name, then.instant.version))
+    except BadRequestError as error:
+        if error.reason in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
             return None
         raise
 
 
-def _differences(client: Client, then: Located, options: _Options) -> list[Difference]:
-    """Return the files to revert, and name those that are skipped."""
+def _plan(client: Client, then: Located, options: _Options) -> Plan:
+    """Compare the folder with its past, and name the unknown files."""
     version = then.instant.version
     skips = options.skips_unknown
     try:
-        differences, unknown = run(
-            compare(client.session, then.name, version, options.exclusions, skips_unknown=skips, warn=warn)
-        )
+        plan = run(compare(client.session, then.name, version, options.exclusions, skips_unknown=skips, warn=warn))
     except MistakenPatternError as error:
         raise click.UsageError(str(error)) from None
-    report_skipped(unknown)
-    return differences
+    report_skipped(plan.unknown)
+    return plan
 
 
 def _shown(name: bytes) -> str:

@@ -315,6 +315,8 @@ _REVERTED: Final = _object(
         "before": {**_INSTANT, "description": "revert to this version to undo the revert"},
         "changed": {**_WHOLE, "description": "how many files were written or deleted"},
     },
+    expired={**_WHOLE, "description": "how many files stay absent because they have expired"},
+    without_expiry={**_WHOLE, "description": "how many deleted files are back without an expiry"},
     unknown=_UNKNOWN,
 )
 _PURGED: Final[Json] = {"204": _empty("Removed for good.", "Version-Count")}
@@ -386,7 +388,7 @@ _OPERATIONS: Final[Json] = {
     ),
     "POST /revert/{name}": _operation(
         "Give a file the content and attributes of an earlier version",
-        {"204": _empty("Reverted.", "ETag")},
+        {"204": _empty("Reverted.", "ETag", "Expires-In")},
         *("404", "409", "412", "504"),
         parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
     ),

@@ -104,7 +104,10 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
             await look(request, upstream, name)  # If the file has just been deleted, it is the condition that fails.
         why = f"version {version} of this file can't be read; /versions/<path> lists the versions that can"
         raise Problem(HTTPStatus.NOT_FOUND, why) from None
-    return Response(HTTPStatus.NO_CONTENT, {"ETag": f'"{reverted}"'})
+    headers = {"ETag": f'"{reverted.version}"'}
+    if reverted.exptime or reverted.was_absent:  # 0 tells the caller that a deleted file is back without an expiry.
+        headers["Expires-In"] = str(reverted.exptime)
+    return Response(HTTPStatus.NO_CONTENT, headers)
 
 
 async def revert_folder(request: Request, upstream: Upstream) -> Response:
@@ -123,15 +126,19 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     async with past.explaining():
         try:
             if exclude:  # Matching patterns would block the event loop.
-                count, unknown = await in_thread(revert, upstream)
+                count, plan = await in_thread(revert, upstream)
             else:
-                count, unknown = await revert(upstream)
+                count, plan = await revert(upstream)
         except ClientError:
             raise
         except ValueError as error:
             raise Problem(HTTPStatus.BAD_REQUEST, f"exclude: {error}") from None
     result = {"at": describe(instant), "before": describe(before), "changed": count}
-    return json_response(result | describe_unknown(unknown), "no-store")
+    if plan.expired:
+        result["expired"] = len(plan.expired)
+    if plan.permanent:
+        result["without_expiry"] = len(plan.permanent)
+    return json_response(result | describe_unknown(plan.unknown), "no-store")
 
 
 def _patterns(given: Mapping[str, bytes]) -> str:

@@ -1,0 +1,379 @@
+"""Each cell of the table in docs/expiry.md, except for the web page's, and the rules for deleted files."""
+
+import itertools
+import json
+import os
+import re
+import shlex
+import socket
+import time
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+from fileserver import testing
+from fileserver.client import BadRequestError, Client
+from fileserver.client.history import removals
+from fileserver.client.sync import revert
+from tests.support.mounts import Mounted, require_mounts
+from tests.support.programs import invoke
+from tests.support.s3_clients import s3_client
+
+pytestmark = pytest.mark.full
+GUIDE = (Path(__file__).parents[3] / "docs" / "expiry.md").read_text()
+TTL = 5000
+GIVEN = 900
+_numbers = itertools.count()
+
+
+class Scene:
+    """A folder with one expiring file and an earlier, permanent version of it. Texts can name its fields in braces."""
+
+    def __init__(self, cluster, client, s3, directory):
+        self.cluster = cluster
+        self.client = client
+        self.s3 = s3
+        self.bucket = f"bucket-{next(_numbers)}"
+        self.object = {"Bucket": self.bucket, "Key": "a"}
+        self.folder = f"{self.bucket}/"
+        self.a = f"{self.folder}a"
+        self.b = f"{self.folder}b"
+        self.backup = directory / "backup"
+        self.local = directory / "local"
+        self.local.write_text("3")
+        client.keep(self.folder)
+        client.write(self.folder, "")
+        self.old = client.write(self.a, "1")
+        self.now = client.write(self.a, "2", expires_in_seconds=TTL)
+
+    def do(self, way):
+        if callable(way):
+            return way(self)
+        front_end, _, text = way.format_map(vars(self)).partition(" ")
+        return getattr(self, front_end)(text)
+
+    def fs(self, text):
+        done = invoke("fs", "--servers", str(self.cluster.address()), *shlex.split(text, comments=True))
+        assert done.returncode == 0, done.stderr
+        return (done.stdout + done.stderr).decode()
+
+    def line(self, text, port="client"):
+        address = self.cluster.address(port=port)
+        with socket.create_connection((address.host, address.port), 10) as link, link.makefile("rb") as replies:
+            link.sendall(text.replace("|", "\r\n").encode() + b"\r\n")
+            reply = replies.readline()
+        assert re.match(rb"OK|VALUE|STORED|TOUCHED|\d", reply), reply
+
+    def memcached(self, text):
+        self.line(text, "memcached")
+
+    def http(self, text):
+        method, target, *headers = text.split()
+        body = b"3" if method == "PUT" or "?append" in target else None
+        address = self.cluster.address(port="http")
+        with closing(HTTPConnection(address.host, address.port, timeout=10)) as link:
+            link.request(method, target, body, dict(header.split(":") for header in headers))
+            response = link.getresponse()
+            content = response.read()
+        assert response.status < 300, content
+        return response.headers, content
+
+    def assert_ttl(self, name, seconds):
+        assert (self.client.stat(name).expires_in_seconds or 0) == pytest.approx(seconds, rel=0.1)
+
+    def let_expire(self, name):
+        self.client.touch(name, 1)
+        while self.client.exists(name):
+            time.sleep(0.05)
+
+
+@contextmanager
+def connected():
+    with (
+        testing.cluster() as cluster,
+        Client(cluster.servers) as client,
+        s3_client(cluster.address(port="s3").port, "anna", "secret") as s3,
+    ):
+        yield cluster, client, s3
+
+
+@pytest.fixture(scope="module")
+def latest():
+    with connected() as parts:
+        yield parts
+
+
+@pytest.fixture(scope="module")
+def released():
+    with ExitStack() as stack:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.delenv("QUINTET_UNRELEASED")
+            parts = stack.enter_context(connected())
+        yield parts
+
+
+@pytest.fixture
+def scene(request, tmp_path):
+    return Scene(*request.getfixturevalue(getattr(request, "param", "latest")), tmp_path)
+
+
+in_both_versions = pytest.mark.parametrize("scene", ["latest", "released"], indirect=True)
+
+
+def copy_earlier_version(it):
+    it.s3.copy_object(**it.object, CopySource={**it.object, "VersionId": s3_ids(it)[-1]})
+
+
+def delete_latest_version(it):
+    it.s3.delete_object(**it.object, VersionId=s3_ids(it)[0])
+
+
+def s3_ids(it):
+    listed = it.s3.list_object_versions(Bucket=it.bucket, Prefix="a")
+    return [each["VersionId"] for each in listed.get("DeleteMarkers", []) + listed["Versions"]]
+
+
+SETTING = [
+    "line write {a} 1 900|3",
+    "line cas {a} {now} 1 900|3",
+    "line touch {a} 900",
+    "line append {a} 1 900|3",
+    lambda it: it.client.write(it.a, "3", expires_in_seconds=GIVEN),
+    lambda it: it.client.cas(it.a, version=it.now, content="3", expires_in_seconds=GIVEN),
+    lambda it: it.client.touch(it.a, GIVEN),
+    "fs write --expires 900 {a} 3",
+    "fs cas --expires 900 {a} {now} 3",
+    "fs touch {a} 900",
+    "http PUT /files/{a} Expires-In:900",
+    "http PATCH /files/{a} Expires-In:900",
+    "memcached set {a} 0 900 1|3",
+    "memcached replace {a} 0 900 1|3",
+    "memcached cas {a} 0 900 1 {now}|3",
+    "memcached touch {a} 900",
+    "memcached gat 900 {a}",
+]
+REMOVING = [
+    "line write {a} 1|3",
+    "line copy {b} {a}",
+    lambda it: it.client.write(it.a, "3"),
+    lambda it: it.client.copy(it.b, it.a),
+    lambda it: it.client.put(it.local, it.a),
+    "fs write {a} 3",
+    "fs cp {b} {a}",
+    "fs put {local} {a}",
+    "http PUT /files/{a}",
+    "http COPY /files/{b} Destination:/files/{a}",
+    lambda it: it.s3.put_object(**it.object, Body=b"3"),
+    lambda it: it.s3.copy_object(**it.object, CopySource=it.b),
+    "memcached set {a} 0 0 1|3",
+]
+KEEPING = [
+    "line write {a} 1 keep|3",
+    "line cas {a} {now} 1 keep|3",
+    "line append {a} 1|3",
+    "line incr {a} 1 900",
+    "line patch {a} 0 1|3",
+    "line truncate {a} 0",
+    lambda it: it.client.write(it.a, "3", keep_expiry=True),
+    lambda it: it.client.update(it.a, lambda _: "3"),
+    lambda it: it.client.append(it.a, "3"),
+    lambda it: it.client.increment(it.a),
+    lambda it: it.client.patch(it.a, 0, "3"),
+    lambda it: it.client.truncate(it.a, 0),
+    lambda it: it.client.set_attributes(it.a, {"colour": "red"}),
+    "fs write --keep-expiry {a} 3",
+    "fs append {a} 3",
+    "fs incr {a}",
+    "http PUT /files/{a} Expires-In:keep",
+    "http POST /files/{a}?append",
+    "http POST /files/{a}?incr=1",
+    lambda it: it.s3.put_object_tagging(**it.object, Tagging={"TagSet": [{"Key": "colour", "Value": "red"}]}),
+    "memcached append {a} 0 0 1|3",
+    "memcached prepend {a} 0 0 1|3",
+    "memcached incr {a} 1",
+    "memcached decr {a} 1",
+]
+RENAMING = [
+    "line rename {a} {b}",
+    lambda it: it.client.rename(it.a, it.b),
+    lambda it: it.client.rename_all(it.a, it.b),
+    "fs mv {a} {b}",
+    "http MOVE /files/{a} Destination:/files/{b}",
+]
+FILE_REVERTS = [
+    lambda it: it.client.revert(it.a, it.old),
+    "fs revert {a} --version {old}",
+    "http POST /revert/{a}?version={old}",
+]
+FOLDER_REVERTS = [
+    lambda it: it.client.revert_all(it.folder, it.old),
+    "fs revert -r {folder} --at {old}",
+    "fs revert -r {folder} --at {old} --exclude *.tmp",
+    "fs revert -r {folder} --at {old} --skip-unknown",
+    "http POST /revert?prefix={folder}&at={old}",
+    "http POST /revert?prefix={folder}&at={old}&exclude=*.tmp",
+]
+REVERTS = [*FILE_REVERTS, *FOLDER_REVERTS, "fs revert {a} --at {old}", "line revert {a} {old}", copy_earlier_version]
+SINCE_VERSION_7 = ["line revert-all {old} {folder}", delete_latest_version]
+
+
+def test_the_examples(scene):
+    lines = re.findall(r"^bin/fs (.*)", GUIDE, re.MULTILINE)
+    assert [scene.fs(line) for line in lines][-2:] == ["1\n", "6\n"]
+
+
+@pytest.mark.parametrize("way", SETTING)
+def test_the_given_ttl_applies(scene, way):
+    scene.do(way)
+    scene.assert_ttl(scene.a, GIVEN)
+
+
+@pytest.mark.parametrize("way", REMOVING)
+def test_the_result_never_expires(scene, way):
+    scene.client.write(scene.b, "3", expires_in_seconds=GIVEN)
+    scene.do(way)
+    scene.assert_ttl(scene.a, 0)
+
+
+@pytest.mark.parametrize("way", KEEPING + SINCE_VERSION_7)
+def test_the_deadline_stays(scene, way):
+    scene.do(way)
+    scene.assert_ttl(scene.a, TTL)
+
+
+@pytest.mark.parametrize("way", RENAMING)
+def test_the_deadline_follows_a_rename(scene, way):
+    scene.client.write(scene.b, "3", expires_in_seconds=GIVEN)
+    scene.do(way)
+    scene.assert_ttl(scene.b, TTL)
+
+
+@in_both_versions
+@pytest.mark.parametrize("way", REVERTS)
+def test_a_revert_keeps_the_deadline(scene, way):
+    scene.do(way)
+    assert scene.client.read(scene.a).content == b"1"
+    scene.assert_ttl(scene.a, TTL)
+
+
+@pytest.mark.parametrize("way", REVERTS + SINCE_VERSION_7)
+def test_a_deleted_file_resumes_its_countdown(scene, way):
+    scene.client.delete(scene.a)
+    scene.do(way)
+    scene.assert_ttl(scene.a, TTL)
+
+
+def assert_told_of_permanence(output, caplog):
+    if isinstance(output, tuple):
+        headers, content = output
+        assert headers["Expires-In"] == "0" or json.loads(content)["without_expiry"] == 1
+    else:
+        assert "restored without an expiry" in f"{output}{caplog.text}"
+
+
+@in_both_versions
+@pytest.mark.parametrize("way", FILE_REVERTS)
+def test_a_revert_from_the_history(scene, way, caplog):
+    scene.a = f"no-rule/{scene.a}"
+    scene.old = scene.client.write(scene.a, "1")
+    scene.client.write(scene.a, "2", expires_in_seconds=TTL)
+    scene.do(way)
+    scene.assert_ttl(scene.a, TTL)
+    scene.client.delete(scene.a)
+    assert_told_of_permanence(scene.do(way), caplog)
+
+
+@pytest.mark.parametrize("scene", ["released"], indirect=True)
+@pytest.mark.parametrize("way", FILE_REVERTS + FOLDER_REVERTS)
+def test_a_deleted_file_never_becomes_permanent_silently(scene, way, caplog):
+    scene.client.delete(scene.a)
+    output = scene.do(way)
+    if not scene.client.stat(scene.a).expires_in_seconds:
+        assert_told_of_permanence(output, caplog)
+
+
+@in_both_versions
+def test_no_folder_revert_resurrects_an_expired_file(scene, monkeypatch):
+    monkeypatch.setattr(removals, "_PAGE_VERSIONS", 2)
+    scene.old = scene.client.write(scene.b, "deleted by mistake")
+    scene.let_expire(scene.a)
+    preview = scene.do("fs revert -r {folder} --at {old} --dry-run")
+    assert f"expired, so not restored: {scene.a}" in preview
+    assert f"revert {scene.a}" not in preview
+    for way in FOLDER_REVERTS:
+        scene.client.delete(scene.b)
+        scene.do(way)
+        assert not scene.client.exists(scene.a)
+        assert scene.client.exists(scene.b)
+
+
+@in_both_versions
+def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
+    async def expire(_session, _names):
+        scene.let_expire(scene.a)
+
+    monkeypatch.setattr(revert, "refuse_locked", expire)
+    assert scene.client.revert_all(scene.folder, scene.old, exclude="*.tmp") == 0
+    assert not scene.client.exists(scene.a)
+
+
+@in_both_versions
+def test_the_printed_undo_keeps_the_deadline(scene):
+    output = scene.do("fs revert -r {folder} --at {old}")
+    scene.fs(re.search(r"to undo that, run .*?(revert .*)", output)[1])
+    assert scene.client.read(scene.a).content == b"2"
+    scene.assert_ttl(scene.a, TTL)
+
+
+@in_both_versions
+def test_a_released_lock_does_not_come_back(scene):
+    with scene.client.lock(scene.b):
+        version = scene.client.stat(scene.b).version
+    with pytest.raises(BadRequestError, match="lock"):
+        scene.client.revert(scene.b, version)
+
+
+@in_both_versions
+def test_a_partial_restore(scene):
+    scene.client.write(scene.b, "1", expires_in_seconds=TTL)
+    scene.do("fs backup {backup}")
+    scene.client.write(scene.a, "3", expires_in_seconds=GIVEN)
+    scene.client.delete(scene.b)
+    scene.do("fs restore {backup} --only {folder} --overwrite")
+    assert scene.client.read(scene.a).content == b"2"
+    scene.assert_ttl(scene.a, GIVEN)
+    scene.assert_ttl(scene.b, TTL)
+
+
+@pytest.mark.parametrize("suffix", ["", "/"])
+def test_a_backup_carries_the_ttls_of_present_and_deleted_files(scene, suffix):
+    scene.client.rename(scene.a, scene.b)
+    scene.fs(f"backup {scene.backup}{suffix}")
+    with connected() as (scene.cluster, scene.client, _):
+        scene.do("fs restore {backup}")
+        scene.client.revert(scene.a, scene.old)
+        scene.assert_ttl(scene.a, TTL)
+        scene.assert_ttl(scene.b, TTL)
+
+
+def test_a_copy_in_another_cluster_expires_too(scene):
+    with connected() as (other, scene.client, _):
+        scene.fs(f"copy --to {other.address()} {scene.folder}")
+        scene.assert_ttl(scene.a, TTL)
+
+
+def test_the_mount(scene, tmp_path):
+    require_mounts()
+    with Mounted([str(scene.cluster.address())], tmp_path / "mount") as mounted:
+        top = mounted.ready().path
+        first = top / scene.a
+        first.write_text("overwritten")
+        os.truncate(first, 1)
+        first.chmod(0o600)
+        first.rename(top / scene.b)
+        scene.assert_ttl(scene.b, TTL)
+        first.write_text("new")
+        first.rename(top / scene.b)
+        scene.assert_ttl(scene.b, 0)
