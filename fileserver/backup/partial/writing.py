@@ -71,6 +71,11 @@ class _Step(NamedTuple):
         saved = self.entry.file.attributes
         return after_overwrite(self.entry.name, self.present.attributes, saved) if self.present else saved
 
+    @property
+    def present_version(self) -> int:
+        """The version that the write requires; 0 for no file."""
+        return self.present.version if self.present else 0
+
     def command(self, *, can_keep_deadline: bool) -> Cas:
         """Return the write, without its content if that is large. As in a revert, an existing file keeps its expiry."""
         name = self.entry.name
@@ -275,7 +280,7 @@ class Writer:
         unchanged = []
         for step, reply in zip(steps, replies, strict=True):
             version = expect(Details, reply).file.version if reply else 0
-            if version == step.command.if_version:
+            if version == step.present_version:
                 unchanged.append(step)
             else:
                 self._report_outdated(step.entry.name)
