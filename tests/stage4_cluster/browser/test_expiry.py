@@ -153,6 +153,25 @@ def test_a_held_lock_is_not_replaced(page: Page, client: Client, web: Web) -> No
         assert web("GET", "/files/held").body != b"data"
 
 
+def test_a_folder_revert_and_its_undo_leave_deadlines_alone(page: Page, client: Client, web: Web) -> None:
+    web("PUT", "/rules?prefix=shop/")
+    client.write("shop/deleted", "x")
+    good = client.write("shop/cart", "one")
+    client.delete("shop/deleted")
+    client.write("shop/cart", "two", expires_in_seconds=5000)
+    with client.lock("shop/lock"):
+        page.goto(f"/#/past/shop/?{good}")
+        press(page, "Revert the folder to this")
+        press(page.get_by_role("dialog"), "Revert")
+        expect_notice(page, "Reverted 2 files. 1 file came back with no expiry")
+        assert ttl(web, "shop/cart") > 4000
+        assert client.exists("shop/lock")
+    press(page, "Undo")
+    expect_notice(page, "The revert is undone")
+    assert ttl(web, "shop/cart") > 4000
+    assert not client.exists("shop/lock")
+
+
 def test_the_notice_says_whether_a_kept_file_got_an_expiry(page: Page, client: Client, web: Web) -> None:
     web("PUT", "/rules?prefix=kept/")
     client.write("kept/token", "x", expires_in_seconds=5000)
