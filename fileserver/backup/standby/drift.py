@@ -12,7 +12,7 @@ from typing import Final
 
 from fileserver.backup.standby.comparing import ABSENT, Pair
 from fileserver.backup.standby.sending import Sender
-from fileserver.backup.standby.watching import LONG_AGO, Position, Watch
+from fileserver.backup.standby.watching import LONG_AGO, ClusterWatch, Position
 from fileserver.client import BadRequestError
 from fileserver.model.files import VERSION_MAX, File, Name
 
@@ -35,7 +35,7 @@ class DriftFinder:
         self._pair: Final = pair
         self._sender: Final = sender
         self._driver: Final = pair.source.session.driver
-        self._watch: Final = Watch(pair.target, confirm_seconds)
+        self._watch: Final = ClusterWatch(pair.target, confirm_seconds)
         self._suspects: dict[Name, File] = {}
         """The files whose originals have yet to be read. They stay here if that fails."""
         self._next_audit_at = LONG_AGO

@@ -28,7 +28,7 @@ from fileserver.backup.standby.drift import DriftFinder
 from fileserver.backup.standby.reading import OUTDATED
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.backup.standby.sending import Sender
-from fileserver.backup.standby.watching import LONG_AGO, Gap, Position, Watch
+from fileserver.backup.standby.watching import LONG_AGO, ClusterWatch, Gap, Position
 from fileserver.client import Change, ClientError, DeniedError
 from fileserver.model.files import File, Name
 
@@ -94,7 +94,7 @@ class Standby:
 
     def _reset_watches(self) -> None:
         """Create the state that is valid only until the next gap."""
-        self._source = Watch(self._pair.source, _CONFIRM_SECONDS)
+        self._source = ClusterWatch(self._pair.source, _CONFIRM_SECONDS)
         self._drift = DriftFinder(self._pair, self.sender, _CONFIRM_SECONDS / 2)
         self._next_check_at = LONG_AGO
 

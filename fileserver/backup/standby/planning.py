@@ -22,7 +22,7 @@ _COMMANDS_AROUND_PATCHES: Final = 6
 """At most two checks, a copy and a truncation precede a file's patches. Its attributes and its expiry follow them."""
 
 
-class Step(NamedTuple):
+class FilePlan(NamedTuple):
     """The commands for one file."""
 
     name: Name
@@ -76,7 +76,7 @@ class WritePlanner:
         """How many commands may be added to the one that each file needs."""
         self._spare_patches = _PATCHES_MAX
 
-    async def plan(self, name: Name, original: File, copy: File | None) -> Step:
+    async def plan(self, name: Name, original: File, copy: File | None) -> FilePlan:
         """Return the commands that create or replace a copy."""
         version = copy.version if copy else 0
         is_large = original.size > BLOCK_BYTES
@@ -89,9 +89,9 @@ class WritePlanner:
                 return step
         content = b"" if is_large else original.content
         write = Cas(name, content, version, attributes=self._attributes(original))
-        return Step(name, original, [write], original.size, is_streamed=is_large)
+        return FilePlan(name, original, [write], original.size, is_streamed=is_large)
 
-    async def _patched(self, name: Name, original: File, version: int, base: Base) -> Step | None:
+    async def _patched(self, name: Name, original: File, version: int, base: Base) -> FilePlan | None:
         """Plan to patch a file of the target. Return None if a full write is better, or the only way."""
         fetched = await self._target.fetch({base.name: base.file})
         old = fetched.get(base.name, base.file)
@@ -118,7 +118,7 @@ class WritePlanner:
             block = await self._source.session.call(ReadRange(name, offset, BLOCK_BYTES, original.version))
             plan.append(patch_command(name, offset, bytes_of(expect(Excerpt, block).content)))
         plan += [commands.SetAttributes(name, changes), Touch(name, 0)]
-        return Step(name, original, plan, len(offsets) * BLOCK_BYTES)
+        return FilePlan(name, original, plan, len(offsets) * BLOCK_BYTES)
 
     def _attributes(self, original: File) -> files.Attributes:
         """Return a copy's attributes, with the date and the source as far as they fit. Only a restore can set dates."""
@@ -136,14 +136,14 @@ class WritePlanner:
         return original.attributes
 
 
-def touch_step(name: Name, copy: File, seconds: int) -> Step:
+def touch_step(name: Name, copy: File, seconds: int) -> FilePlan:
     """Return the commands that change only a copy's time to live."""
-    return Step(name, None, [Check(name, copy.version), Touch(name, seconds)])
+    return FilePlan(name, None, [Check(name, copy.version), Touch(name, seconds)])
 
 
-def transactions_of(steps: Sequence[Step], bytes_max: int) -> Iterator[list[Step]]:
+def transactions_of(steps: Sequence[FilePlan], bytes_max: int) -> Iterator[list[FilePlan]]:
     """Split steps into as few transactions as the target's limits allow."""
-    group: list[Step] = []
+    group: list[FilePlan] = []
     command_count = attribute_count = size_bytes = 0
     for step in steps:
         step_attributes = sum(len(getattr(command, "attributes", ())) for command in step.commands)

@@ -12,7 +12,7 @@ from typing import Final
 
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.standby.comparing import ABSENT, EXPIRED, Pair, expires_alike, is_due, looks_alike, spared_kind
-from fileserver.backup.standby.planning import Bases, Step, WritePlanner, touch_step, transactions_of
+from fileserver.backup.standby.planning import Bases, FilePlan, WritePlanner, touch_step, transactions_of
 from fileserver.client import BadRequestError, GoneError, NotAppliedError, OutcomeUnknownError
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import expect
@@ -152,7 +152,9 @@ class Sender:
             self.vanished += len(lost) - len(latest)
         return whole | found
 
-    async def _plan(self, originals: dict[Name, File], copies: dict[Name, File], writes: WritePlanner) -> list[Step]:
+    async def _plan(
+        self, originals: dict[Name, File], copies: dict[Name, File], writes: WritePlanner
+    ) -> list[FilePlan]:
         """Return a step for each file whose copy is missing or differs."""
         alike = {
             name: copy
@@ -175,12 +177,12 @@ class Sender:
                 steps.append(await writes.plan(name, original, copy))
         return steps
 
-    def _deletions(self, leftovers: Mapping[Name, File]) -> Iterator[Step]:
+    def _deletions(self, leftovers: Mapping[Name, File]) -> Iterator[FilePlan]:
         for name, copy in leftovers.items():
             if self.spares(name, ABSENT, copy):
                 continue
             if self._pair.deletes:
-                yield Step(name, ABSENT, [commands.Delete(name, copy.version)])
+                yield FilePlan(name, ABSENT, [commands.Delete(name, copy.version)])
             elif not is_due(copy, self._source.now_us()):
                 yield touch_step(name, copy, seconds=1)  # The original has expired, so let the copy expire too.
 
@@ -192,7 +194,7 @@ class Sender:
             return original.content == copy.content
         return await self._source.digests(name, original) == await self._target.digests(copy_name, copy)
 
-    async def _commit(self, steps: Sequence[Step]) -> None:
+    async def _commit(self, steps: Sequence[FilePlan]) -> None:
         """Send one transaction, and remove its files from `wanted`."""
         self._pair.require_same_source()
         began_us = self._source.now_us()
@@ -227,7 +229,7 @@ class Sender:
                 self.deleted += 1
             self._on_sent(original.size)
 
-    async def _stream(self, plain: Sequence[Command], streamed: Sequence[Step]) -> int:
+    async def _stream(self, plain: Sequence[Command], streamed: Sequence[FilePlan]) -> int:
         with await self._target.session.upload([*plain, *streamed[0].commands], None) as upload:
             try:
                 for step in streamed:
@@ -240,7 +242,7 @@ class Sender:
             except (NotAppliedError, OutcomeUnknownError) as error:
                 raise Interrupted(f"{_named(streamed)}: {error}") from error
 
-    async def _refused_in(self, steps: Sequence[Step], error: BadRequestError) -> str:
+    async def _refused_in(self, steps: Sequence[FilePlan], error: BadRequestError) -> str:
         """Say which file the target has refused. All commands together exceed a quota, so the server names none."""
         if error.error in (OVER_QUOTA, OVER_QUOTA_KEPT):
             quotas = expect(Quotas, await self._target.session.call(ListQuotas())).quotas
@@ -276,7 +278,7 @@ class Sender:
         if has_changed or any(spared_kind(name, file) for name, file in found.items()):
             return False
         command = commands.RenameAll(old, new) if written else commands.DeleteAll(old)
-        steps = [Step(name, self.wanted[name], []) for name in (*written, *leftovers)]
+        steps = [FilePlan(name, self.wanted[name], []) for name in (*written, *leftovers)]
         await self._commit([steps[0]._replace(commands=[command]), *steps[1:]])
         return True
 
@@ -287,7 +289,7 @@ def _includes_content(file: File) -> bool:
     return is_tiny and size_of(file.content) == file.size
 
 
-def _named(steps: Sequence[Step]) -> str:
+def _named(steps: Sequence[FilePlan]) -> str:
     first = steps[0].name.decode()
     if len(steps) == 1:
         return first

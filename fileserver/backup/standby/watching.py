@@ -36,7 +36,7 @@ class Position:
         return Position(min(self.version, other.version), min(self.confirmed_at, other.confirmed_at))
 
 
-class Watch:
+class ClusterWatch:
     """Reports which files of one cluster change, without their content.
 
     A broken connection isn't a gap, because the watcher resumes where it left off. If the server no longer remembers

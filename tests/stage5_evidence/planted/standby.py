@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from unittest.mock import patch
 
 from fileserver.backup.standby.comparing import Pair, looks_alike
-from fileserver.backup.standby.watching import Watch
+from fileserver.backup.standby.watching import ClusterWatch
 from fileserver.store.tables.amendments import Amendments
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
@@ -52,9 +52,9 @@ class StandbyFollowsAcrossGap(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Ignore a reset."""
-        note = Watch.note
+        note = ClusterWatch.note
 
         def without_resets(self, changes, files):
             note(self, [each for each in changes if each.what != "reset"], files)
 
-        return patch.object(Watch, "note", without_resets)
+        return patch.object(ClusterWatch, "note", without_resets)
