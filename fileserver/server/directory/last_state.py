@@ -88,7 +88,7 @@ class LastState:
             raise ReplayDiverged(
                 f"this build replays the log differently: at entry {self.position.index}, {current_build()} reaches "
                 f"{totals}, but {self.build} had reached {self.totals}, according to {self.path}. The data is "
-                f'unchanged: go back to {self.build}, and see "replays the log differently" in docs/troubleshooting.md'
+                f"unchanged: go back to {self.build}, and see docs/troubleshooting.md#replays-the-log-differently"
             )
 
 

@@ -44,7 +44,6 @@ from fileserver.model.queries import ListParts, ReadRange
 from fileserver.protocol.fields import is_upload_id
 from fileserver.protocol.requests import Request
 
-"""For all parts but the last."""
 _ALGORITHM_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}algorithm"
 _TYPE_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}type"
 _UPLOAD_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}upload"
