@@ -12,9 +12,8 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
 import attrs
 
 from fileserver.model.contents import Content, size_of
-from fileserver.model.counters import COUNTER_BYTES_MAX
 from fileserver.model.errors import Error
-from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name
+from fileserver.model.files import COUNTER_BYTES_MAX, FLAGS_MAX, Attributes, Exptime, File, Name
 from fileserver.model.users import Author
 from fileserver.model.values import value
 from fileserver.model.versions import PREVIOUS_VERSION

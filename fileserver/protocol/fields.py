@@ -7,10 +7,11 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, SAME_LIMIT
-from fileserver.model.counters import COUNTER_MAX, COUNTER_MIN, parse_counter
 from fileserver.model.events import EventKind
 from fileserver.model.file_locks import is_lease
 from fileserver.model.files import (
+    COUNTER_MAX,
+    COUNTER_MIN,
     DATE_US_MAX,
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
@@ -19,6 +20,7 @@ from fileserver.model.files import (
     VERSION_MAX,
     Origin,
     PackedOrigin,
+    parse_counter,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RuleState
 from fileserver.model.names import is_forbidden, is_too_long

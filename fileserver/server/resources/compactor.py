@@ -15,9 +15,8 @@ import attrs
 from fileserver.model.blobs import BlobId, Extent
 from fileserver.model.commands import Compact, Proposal, Result
 from fileserver.model.contents import Content, as_content, extents_of, pieces_of
-from fileserver.model.counters import COUNTER_BYTES_MAX
 from fileserver.model.errors import Error
-from fileserver.model.files import Name
+from fileserver.model.files import COUNTER_BYTES_MAX, Name
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.service.accounting.tally import Tally
 from fileserver.server.service.scheduler import Account

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from fileserver.model.commands import Aborted, AddToCounter, Command, Increment, Proposal, Result
-from fileserver.model.counters import COUNTER_BYTES_MAX
 from fileserver.model.errors import Busy, Invalid, Reason
+from fileserver.model.files import COUNTER_BYTES_MAX
 from fileserver.store.content.medium import cut_extents
 from fileserver.store.store import Store
 

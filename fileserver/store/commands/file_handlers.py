@@ -7,10 +7,12 @@ from typing import Final
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.contents import Content, bytes_of, is_loose, size_of
-from fileserver.model.counters import COUNTER_BYTES_MAX, COUNTER_MAX, COUNTER_MIN, parse_counter
 from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
+    COUNTER_BYTES_MAX,
+    COUNTER_MAX,
+    COUNTER_MIN,
     PATH_BYTES_MAX,
     Attributes,
     Exptime,
@@ -18,6 +20,7 @@ from fileserver.model.files import (
     after_edit,
     attributes_bytes,
     merged_attributes,
+    parse_counter,
     tags_checksum,
     with_tags,
 )

@@ -14,8 +14,7 @@ from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.gateway.rest.attribute_headers import MODE_PATTERN
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
-from fileserver.model.counters import COUNTER_MAX, COUNTER_MIN
-from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
+from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
