@@ -11,7 +11,9 @@ from typing import Final
 from fileserver.model import contents
 from fileserver.model.commands import (
     AbortUpload,
+    AddToCounter,
     BeginUpload,
+    CasKeepingExpiry,
     CheckIdentity,
     CheckLease,
     Checkpoint,
@@ -65,9 +67,11 @@ from fileserver.model.commands import (
     SetTags,
     SetUser,
     StageBlob,
+    TouchVersion,
     Truncate,
     Unseal,
     Write,
+    WriteKeepingExpiry,
 )
 from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
 from fileserver.model.files import MAX_EXPTIME_SECONDS
@@ -157,6 +161,8 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
         *(by(_ANNA, propose(RevokeSecrets(name))) for name in (b"job", b"")),
     ),
     (write(b"n", b"1", flags=5), *map(propose, (Increment(b"n", b"+1"), Fetch(b"n", 9, add_flags=8), Flush(1)))),
+    (once(b"job", 1, propose(AddToCounter(b"n", -5, 9))), propose(AddToCounter(b"n", -(2**63)))),
+    (*map(propose, (TouchVersion(b"a", 9, 1), CasKeepingExpiry(b"a", b"7", 1), WriteKeepingExpiry(b"a", b" 8"))),),
     (*map(propose, (Extend(b"a", b"z", -1, 99, 3, 4), Prepend(b"a", b"y", -1, 99), Checkpoint(b"now"))),),
     (*map(propose, (Write(b"d/a%20b", b"x", 0, (("k", "v"),)), Copy(b"a", b"d/c"), Rename(b"d/c", b"e"))),),
     (*map(propose, (Copy(b"a", b"a/b", (("k", "v"),), False), RenameAll(b"a", b"b/"), DeleteAll(b"b/"))),),
@@ -252,7 +258,7 @@ def _encodings() -> list[bytes]:
     return [
         encode(*batch, cluster_version=version)
         for batch in BATCHES
-        for version in (1, 2, 3)
+        for version in sorted({1, 2, 3, _needed_version(batch)})
         if version >= _needed_version(batch)
     ]
 

@@ -57,6 +57,7 @@ WEB_TEMPLATES: Final = (
     "s3 POST /d?delete <versions:{file}>",
     "http PUT /files/d/{file} <1000>",
     "http POST /files/d/{file}?append <1000>",
+    "http POST /files/d/counter?incr=1",
     "http POST /revert/d/{file}?version={old}",
     "http DELETE /files/d/{file}",
 )
@@ -91,6 +92,8 @@ _VALUES: Final = {
 }
 """Any other placeholder is 1."""
 _OWN_VALUES: Final = {
+    **{word: {"exptime": ("60", "keep")} for word in ("write", "cas")},
+    "incr": {"name": ("d/counter", EACH_FILE)},
     "lifecycle": {"numbytes": ("<rules>",)},
     "set-bucket": {"numbytes": ("<bucket>",)},
     "set-locks": {"numbytes": ("<spans>",)},

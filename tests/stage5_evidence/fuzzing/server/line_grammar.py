@@ -111,7 +111,8 @@ _FIELDS: Final = {
     "token": templates.TOKEN,
     "numbytes": templates.CONTENT_SIZE,
     "content": templates.CONTENT,
-    "exptime": templates.SECONDS,
+    "exptime": Field(templates.SECONDS.usual, (*NUMBERS, b"keep", b"KEEP", b"keeps")),
+    "by": Field((b"1", b"-7"), (*NUMBERS, *around(-(2**63) - 1))),
     **dict.fromkeys(("version", "after", "to", "at", "before", "when"), templates.VERSION),
     **dict.fromkeys(("first", "count", "flags", "id", "offset", "size"), templates.NUMBER),
     **dict.fromkeys(("bytes", "files"), Field((b"0", b"100000"), NUMBERS)),
@@ -187,6 +188,8 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
     texts = [form for syntax in GRAMMAR.values() for form in _forms(syntax.usage)]
     texts += [
         "once {client} {number} append a/1 1\r\nx\r\n",
+        "write a/1 {numbytes} keep\r\n{content}\r\nonce {client} {number} incr a/1 {by} {exptime}\r\n",
+        "begin\r\nincr {name} {by}\r\ncas a/1 * 1 keep\r\n7\r\ntouch a/1 {exptime} {version}\r\ncommit\r\n",
         "flags {flags} write a/1 1\r\nx\r\n",
         "flags {flags} import-file a/flagged 1 1\r\nx\r\n",
         "begin\r\n{many_changes}once {client} {number} commit\r\n",
