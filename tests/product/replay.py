@@ -43,7 +43,9 @@ def replay(world: World, lines: str | None, **options: object) -> None:
 
 
 def _via(servers: str, way: str, cluster: str, user: str, method: str, *words: str) -> None:
-    content = [sys.stdin.buffer.read()] if method in {"write", "append", "patch", "upload"} else []
+    content = (
+        [sys.stdin.buffer.read()] if method in {"write", "write_keeping_expiry", "append", "patch", "upload"} else []
+    )
     if issubclass(WAYS[way], Gateway):
         Http(Login.read(Path(cluster), "admin", servers.split(","))).await_gateway()
     with WAYS[way](Login.read(Path(cluster), user, servers.split(","))) as opened:

@@ -76,6 +76,18 @@ class Blocking(Way):
     def touch(self, path, seconds):
         self.call("touch", path, int(seconds))
 
+    def touch_version(self, path, seconds, version):
+        self.call("touch", path, int(seconds), version=int(version))
+
+    def write_keeping_expiry(self, path, content):
+        self.call("write", path, content, keep_expiry=True)
+
+    def increment(self, path, by, seconds):
+        return str(self.call("increment", path, int(by), expires_in_seconds=int(seconds))).encode()
+
+    def replace_by_size(self, path, seconds):
+        self.call("update", path, lambda content: b"%d" % len(content), expires_in_seconds=int(seconds))
+
     def rename(self, path, target):
         self.call("rename", path, target)
 
@@ -205,6 +217,15 @@ class Http(Gateway):
 
     def append(self, path, content):
         self._ask("POST", f"/files/{quote(path)}?append", content)
+
+    def write_keeping_expiry(self, path, content):
+        self._ask("PUT", f"/files/{quote(path)}", content, **{"Expires-In": "keep"})
+
+    def increment(self, path, by, seconds):
+        return self._ask("POST", f"/files/{quote(path)}?incr={by}", **{"Expires-In": str(seconds)})
+
+    def touch_version(self, path, seconds, version):
+        self._ask("PATCH", f"/files/{quote(path)}", **{"Expires-In": str(seconds), "If-Match": f'"{version}"'})
 
     def delete(self, path):
         self._ask("DELETE", f"/files/{quote(path)}")
