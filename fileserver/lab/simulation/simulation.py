@@ -7,6 +7,7 @@ restored (:mod:`fileserver.lab.simulation.backup`).
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from itertools import cycle
@@ -37,6 +38,7 @@ from fileserver.lab.simulation.programs.mounts import MountingProgram
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.programs.standby import StandbyProgram
+from fileserver.lab.simulation.programs.updates import UpdatingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
@@ -124,6 +126,7 @@ class Simulation:
                 ((MirroringProgram, WatchingProgram), load.followers),
                 ((MountingProgram,), load.mounts),
                 ((StandbyProgram,), load.standbys),
+                ((UpdatingProgram,), load.updaters),
             )
             for number, kind in zip(range(count), cycle(kinds))
         ]
@@ -155,6 +158,7 @@ class Simulation:
             # Simulated files have only a few blobs.
             patch.multiple(staging, RECHECKED_BLOBS=2, TRAVELLING_BYTES_MAX=3 * BLOCK_BYTES),
             patch.object(entry_gate, "LOOKAHEAD", 2),
+            patch.object(logging.getLogger("fileserver.client"), "disabled", new=True),  # Reverts log warnings.
             _tiny_batches() if self.environment.load.corner_cases else nullcontext(),
         ):
             self.start()

@@ -13,12 +13,13 @@ from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.model.commands import Result, Seal
 from fileserver.store.formats.batches import Payload
+from tests.stage5_evidence.planted.buggy_server import USUAL
 from tests.support.effort import first
 
 pytestmark = [pytest.mark.full, pytest.mark.computing]
 
 SECOND_US = 1_000_000
-AS_FOUND = settings.parse("shared=0 corner-cases=no old-majority=no tunnel=no standbys=0")
+AS_FOUND = settings.parse("shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0")
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 
 
@@ -66,6 +67,15 @@ def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest
         if len(+seen) == 4:
             break
     assert set(+seen) == {"named", "signed in", "numbered", "throttled"}
+
+
+UPDATERS = "updaters=4 keepers=1 lockers=2 clients=1 shared=0.2 faults=kill,rolling-restart fault-pause-us=5000000"
+
+
+@pytest.mark.parametrize("conditions", ["released-only=no", "released-only=yes", "old-servers=1"])
+def test_racing_updates_keep_their_deadlines(conditions: str) -> None:
+    values = USUAL | settings.parse(f"{UPDATERS} {conditions}")
+    assert run(Trial(seed=1, duration_us=15 * SECOND_US, values=values)).failure is None
 
 
 LARGE_CONTENT = (

@@ -124,7 +124,8 @@ class ConsistencyChecker:
         """The commands for multipart uploads, kept versions, buckets and tags, which all have an identity."""
         self.mounts: set[bytes] = set()
         self.lockers: set[bytes] = set()
-        """The names that mounts and lockers give. They have checks of their own, and make no `Request`."""
+        self.updaters: set[bytes] = set()
+        """The names that these programs give. They have checks of their own, and make no `Request`."""
         self.announced: set[tuple[bytes, bytes]] = set()
         """The names and contents that memcached's clients and the careless one have sent. They make none either."""
         self._results: dict[int, list[Outcome]] = {}
@@ -299,6 +300,8 @@ class ConsistencyChecker:
         if isinstance(commands[0], SetLease | ResumeLease) and proposal.author:
             self._lessees[commands[0].lease] = proposal.author.name.decode()
         if applied.is_repetition or self.is_of_mount(proposal) or self.is_of_locker(proposal):
+            return
+        if proposal.author and proposal.author.name in self.updaters:
             return
         if isinstance(commands[-1], UploadCommand | KeptCommand | SetBucket | SetTags):
             if self.scripted_changes.setdefault(proposal.once, applied) is not applied:

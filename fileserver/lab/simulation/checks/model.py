@@ -181,6 +181,8 @@ class FilesModel:
         self.cluster_version = PREVIOUS_VERSION
         self._ttls: dict[int, int] = {}
         """For each removal of an expiring file, by version: the seconds that the file gets if it comes back."""
+        self.last_before_version_7 = 0
+        """The last change that was made before the store could preserve deadlines and record expiries."""
         self.clock_us = 0
         self.last_backup_us = 0
         self.first_date_us = self.first_date_index = 0
@@ -466,6 +468,8 @@ class FilesModel:
         """Make the change that has the next version, and return that."""
         old = self.past[name][-1]
         self.version += 1
+        if self.cluster_version < VERSION_7:
+            self.last_before_version_7 = self.version
         self.replaced.pop(self.version, None)  # An undone change may have had this version.
         self.moved.pop(self.version, None)
         self.links.discard(self.version)

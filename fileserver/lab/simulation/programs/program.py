@@ -34,10 +34,11 @@ class Program:
         self.name: Final = name
         self._driver: Final = driver(environment, servers, f"{name} {environment.seed}")
         self._rng: Final = self._driver.rng
+        self._session = self._new_session(client_name)
+
+    def _new_session(self, client_name: bytes) -> Session:
         kind = self._rng.choice((Session, PipeliningSession, PipeliningSession))
-        self._session: Final = kind(
-            self._driver, self._driver.addresses, self._rng.choice(TIMEOUT_SECONDS), client_name
-        )
+        return kind(self._driver, self._driver.addresses, self._rng.choice(TIMEOUT_SECONDS), client_name)
 
     async def _round(self) -> None:
         raise NotImplementedError

@@ -48,6 +48,9 @@ MOUNTS: Final = 0.25
 """In this share of the runs without thousands of files and without old servers, machines mount a folder."""
 STANDBYS: Final = 0.15
 """In this share of the runs without thousands of files, a standby follows the cluster."""
+UPDATERS: Final = 0.3
+FIRST_SEED_WITH_UPDATERS: Final = 100
+"""In this share of the runs without thousands of files, from this seed on, programs race to update expiring files."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -258,6 +261,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("tunnel", _Part.LOAD, "tunnel", _YesOrNo()),
         Setting("followers", _Part.LOAD, "followers", _Whole(0, 1_000)),
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
+        Setting("updaters", _Part.LOAD, "updaters", _Whole(0, 1_000)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
@@ -310,6 +314,8 @@ def draw(seed: int) -> Scenario:
     load = attrs.evolve(load, tunnel=Random(f"tunnel {seed}").random() < 0.5)
     if Random(f"standbys {seed}").random() < STANDBYS and not load.initial_files:
         load = attrs.evolve(load, standbys=1)
+    if seed >= FIRST_SEED_WITH_UPDATERS and Random(f"updaters {seed}").random() < UPDATERS and not load.initial_files:
+        load = attrs.evolve(load, updaters=3)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:

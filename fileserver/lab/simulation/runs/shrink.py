@@ -34,6 +34,7 @@ CALM: Mapping[str, Value] = {
     "followers": 0,
     "standbys": 0,
     "lockers": 0,
+    "updaters": 0,
     "memcached": 0,
     "careless": 0,
     "verifiers": 0,
