@@ -242,7 +242,7 @@ def _cut(part: list[Difference], at: int) -> tuple[list[Difference], list[Differ
 
 async def _without_vanished(session: AnySession, part: list[Difference]) -> list[Difference]:
     """Leave out the files that have expired, or are deleted already. Bisecting would take log entries for each."""
-    may_vanish = {name for name, old, new in part if old is None or (new is not None and new.deadline_us)}
+    may_vanish = {name for name, old, new in part if old is None or new is not None}
     present = await existing(session, sorted(may_vanish))
     return [each for each in part if each.name in present or each.name not in may_vanish]
 
@@ -251,6 +251,6 @@ def _commands_for(difference: Difference) -> tuple[Command, ...]:
     name, old, new = difference
     if old is None:
         return (Delete(name),)
-    if new is not None and new.deadline_us:  # If the file expires before the commit, it must stay absent.
+    if new is not None:  # Even a permanent file can be touched and expire before the commit. It must then stay absent.
         return Check(name, ANY_VERSION), Revert(name, old.version)
     return (Revert(name, old.version),)
