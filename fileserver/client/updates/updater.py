@@ -88,7 +88,9 @@ class Updater:
     async def _can_keep_expiry(self) -> bool:
         """Return whether the cluster supports ``keep``. Trying it instead would cost a connection for each refusal."""
         replacements = self._session.servers.replacements
-        if self._driver.now() >= self._version_expires_at or replacements != self._version_replacements:
+        # A cluster's version never falls, but a server that has just restarted could report a lower one.
+        may_have_risen = self._cluster_version < VERSION_7 and self._driver.now() >= self._version_expires_at
+        if may_have_risen or replacements != self._version_replacements:
             self._cluster_version = status_in(await self._session.call(GetStatus())).cluster_version
             self._version_expires_at = self._driver.now() + _VERSION_CACHE_SECONDS
             self._version_replacements = replacements
