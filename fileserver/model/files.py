@@ -40,7 +40,6 @@ COUNTER_MAX: Final = (1 << 63) - 1
 """A counter is a file that contains a signed 64-bit decimal integer. memcached has its own, unsigned rules."""
 COUNTER_BYTES_MAX: Final = 4096
 """The limit includes white space. Larger content may be on disk, where applying the log can't read it."""
-_match_integer: Final = re.compile(rb"([+-]?)0*([0-9]{1,19})").fullmatch
 MICROSECONDS: Final = 1_000_000
 DATE_US_MAX: Final = 253_402_300_799 * MICROSECONDS
 """The end of the year 9999."""
@@ -223,11 +222,11 @@ def attributes_bytes(attributes: Attributes) -> int:
 
 def parse_counter(text: bytes) -> int | None:
     """Return the number in a text, ignoring white space around it; None if there is none, or it is out of range."""
-    match = _match_integer(text.strip())
-    if match is None:
+    text = text.strip()
+    digits = text[1:] if text.startswith((b"+", b"-")) else text
+    if not digits.isdigit() or len(text) > COUNTER_BYTES_MAX:
         return None
-    sign, digits = match.groups()
-    number = int(sign + digits)
+    number = int(text)
     if not COUNTER_MIN <= number <= COUNTER_MAX:
         return None
     return number

@@ -14,7 +14,8 @@ from fileserver.model.files import CHECKSUM_PREFIX, Attributes, Name
 
 PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"
 """The sizes of a multipart object's parts, with runs of equal ones abbreviated: ``5242880*3,17``."""
-_match_run: Final = re.compile(r"([0-9]{1,15})(?:\*([0-9]{1,5}))?").fullmatch
+_RUN: Final = r"([0-9]{1,15})(?:\*([0-9]{1,5}))?"
+"""Compiled on first use, since every start of the client imports this module."""
 PART_BYTES_MIN: Final = 5 << 20
 """S3's minimum for all parts but the last."""
 PARTS_MAX: Final = 10_000
@@ -87,7 +88,7 @@ def parse_parts(text: str) -> list[int]:
     """Return the sizes in a `PARTS_ATTRIBUTE`; nothing if it is malformed."""
     sizes: list[int] = []
     for run in text.split(","):
-        match = _match_run(run)
+        match = re.fullmatch(_RUN, run)
         if match is None:
             return []
         count = int(match[2] or 1)
