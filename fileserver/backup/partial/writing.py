@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import cached_property
 from typing import Final, NamedTuple, Protocol
 
 from fileserver.backup.batches import naming
@@ -25,14 +24,14 @@ from fileserver.client import (
     NotAppliedError,
     VersionError,
 )
-from fileserver.client.history.cluster_version import can_keep_deadlines, require_upgraded
+from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Reply, expect, run
 from fileserver.client.sync.report import Report
 from fileserver.model.answers import Details, Excerpt
-from fileserver.model.commands import KEEP_EXPTIME, Cas, CheckUnlocked, Command, Proposal
+from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
@@ -72,18 +71,11 @@ class _Step(NamedTuple):
         return after_overwrite(self.entry.name, self.present.attributes, saved) if self.present else saved
 
     @property
-    def present_version(self) -> int:
-        """The version that the write requires; 0 for no file."""
-        return self.present.version if self.present else 0
-
-    def command(self, *, can_keep_deadline: bool) -> Cas:
-        """Return the write, without its content if that is large. As in a revert, an existing file keeps its expiry."""
+    def command(self) -> Cas:
+        """The write, without its content if that is large."""
         name = self.entry.name
         file = self.entry.file
-        if self.present is None:
-            return Cas(name, file.content, 0, file.exptime(0), self.attributes)
-        exptime = KEEP_EXPTIME if can_keep_deadline else self.present.exptime(0)
-        return Cas(name, file.content, self.present.version, exptime, self.attributes)
+        return Cas(name, file.content, self.present.version if self.present else 0, file.exptime(0), self.attributes)
 
     @property
     def looks_done(self) -> bool:
@@ -92,7 +84,7 @@ class _Step(NamedTuple):
         saved = self.entry.file
         return (
             present is not None
-            and present.size == saved.size
+            and (present.size, bool(present.deadline_us)) == (saved.size, bool(saved.deadline_us))
             and with_flags(0, present.attributes) == with_flags(0, self.attributes)
         )
 
@@ -133,7 +125,7 @@ class Writer:
             run(refuse_locked(session, [entry.name for entry in selection if not is_too_long(entry.name)]))
             return
         for batch in self._batches(selection, lambda _name, _why: None):
-            steps = (step for step in self._differing(self._look_up(batch)) if not step.present_kind)
+            steps = (step for step in self._differing(batch) if not step.present_kind)
             run(refuse_locked(session, [step.entry.name for step in steps]))
 
     def _batches(self, entries: Iterable[Entry], fail: Callable[[Name, str], None]) -> Iterator[list[Entry]]:
@@ -162,23 +154,17 @@ class Writer:
         if batch:
             yield batch
 
-    def _look_up(self, batch: Sequence[Entry]) -> list[_Step]:
-        """Pair each file with the one that has its name in the cluster."""
+    def _differing(self, batch: Sequence[Entry]) -> list[_Step]:
+        """Look at the cluster's files, and return a step for each that is missing or different."""
         replies = self._ask([Info(entry.name) for entry in batch])
         found = [expect(Details, reply).file if reply else None for reply in replies]
-        return [*map(_Step, batch, found)]
-
-    def _differing(self, steps: Sequence[_Step]) -> list[_Step]:
-        """Return the steps whose files are missing or different."""
+        steps = [*map(_Step, batch, found)]
         equal = self._equal([step for step in steps if step.looks_done])
         return [step for step in steps if step.entry.name not in equal]
 
     def _steps(self, batch: Sequence[Entry]) -> list[_Step]:
         """Return what has to be written, and report the other files."""
-        steps = self._look_up(batch)
-        for step in steps:
-            self._warn_of_other_expiry(step)
-        differing = self._differing(steps)
+        differing = self._differing(batch)
         needed = []
         for _ in range(len(batch) - len(differing)):
             self._report.unchanged()
@@ -192,15 +178,6 @@ class Writer:
             else:
                 needed.append(step)
         return needed
-
-    def _warn_of_other_expiry(self, step: _Step) -> None:
-        """A restore leaves the deadline of an existing file alone, but that may be part of the damage."""
-        entry, present = step
-        if present is None or step.present_kind or bool(present.deadline_us) == bool(entry.file.deadline_us):
-            return
-        path = path_of(entry.name).decode(errors="replace")
-        fate = "will expire" if present.deadline_us else "never expires"
-        self._report.warn(f"{path}: it {fate}, unlike the backup's; use touch to change that")
 
     def _equal(self, steps: Sequence[_Step]) -> set[Name]:
         """Return the files that have the backup's content. A stored checksum says only what was once written."""
@@ -280,7 +257,7 @@ class Writer:
         unchanged = []
         for step, reply in zip(steps, replies, strict=True):
             version = expect(Details, reply).file.version if reply else 0
-            if version == step.present_version:
+            if version == step.command.if_version:
                 unchanged.append(step)
             else:
                 self._report_outdated(step.entry.name)
@@ -299,13 +276,9 @@ class Writer:
         else:
             self._commit([step])
 
-    @cached_property
-    def _can_keep_deadlines(self) -> bool:
-        return run(can_keep_deadlines(self._client.session))
-
     def _commands(self, steps: Sequence[_Step]) -> tuple[Cas | CheckUnlocked, ...]:
         checks = (CheckUnlocked(step.entry.name) for step in steps)
-        return *checks, *(step.command(can_keep_deadline=self._can_keep_deadlines) for step in steps)
+        return *checks, *(step.command for step in steps)
 
     def _commit(self, steps: Sequence[_Step]) -> None:
         run(self._client.session.call(Proposal(self._commands(steps), is_transaction=True)))

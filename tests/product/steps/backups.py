@@ -76,8 +76,6 @@ def restore_some(world, folder, into, overwrites):
     wanted = {target + name.removeprefix(folder): file for name, file in saved.data_under(folder).items()}
     markers = {target + name.removeprefix(folder) for name in saved.markers if name.startswith(folder)}
     present = wanted.keys() & now.files.keys()
-    for name in present:
-        wanted[name] = wanted[name]._replace(expires=now.files[name].expires)
     differing = {name for name in present if _compared(now.files[name]) != _compared(wanted[name])}
     spared = {name for name in present if now.has_lock(name) or not overwrites}
     locked = overwrites and locked_in_mount(world, differing - spared | wanted.keys() - present)

@@ -343,7 +343,7 @@ def test_a_partial_restore(scene):
     scene.client.delete(scene.b)
     scene.do("fs restore {backup} --only {folder} --overwrite")
     assert scene.client.read(scene.a).content == b"2"
-    scene.assert_ttl(scene.a, GIVEN)
+    scene.assert_ttl(scene.a, TTL)
     scene.assert_ttl(scene.b, TTL)
 
 

@@ -180,7 +180,7 @@ def test_mistakes_are_explained(fs: Run, backups: Path, client: Client, words: s
 @pytest.mark.full
 def test_different_files_are_replaced_only_when_asked(only: Run, client: Client) -> None:
     client.write("docs/a", b"tan", attributes={"colour": "red", "mode": "0100600"})
-    client.write("docs/a.old", b"newer", expires_in_seconds=1000)
+    client.write("docs/a.old", b"older", expires_in_seconds=1000)
     client.write("docs/large", LARGE[:-1] + bytes([LARGE[-1] ^ 1]), attributes=DOCS["docs/large"][1])
     client.write("docs/link", b"../outside")
     before = files_of(client)
@@ -194,8 +194,7 @@ def test_different_files_are_replaced_only_when_asked(only: Run, client: Client)
     assert (lines[0], lines[-1]["skipped"]) == ({"action": "skip", "path": "docs/a"}, 2)
     assert only("docs/", "--overwrite").stdout.endswith(b"4 restored, 4 unchanged\n")
     assert files_of(client) == DOCS | {"docs/a": (b"red", {"colour": "red", "mode": "0100600"})}, "it stays private"
-    assert client.info("docs/a.old").expires_in_seconds
-    assert b"docs/a.old: it will expire" in only("docs/", "--overwrite").stderr
+    assert not client.info("docs/a.old").expires_in_seconds
 
 
 @pytest.mark.full
