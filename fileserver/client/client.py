@@ -422,7 +422,7 @@ class Client:
         """Give a file the content and attributes of an earlier version, and return its new version.
 
         An existing file keeps its deadline. If a deleted file comes back without an expiry, a warning is logged.
-        Raises NoSuchFileError if the version can't be read, and BadRequestError for a released lock or if a file and a
+        Raises NoSuchFileError if the version can't be read, and BadRequestError for a lock or if a file and a
         folder would get the same name.
         """
         return run(self._core.revert(name, version))

@@ -50,12 +50,13 @@ async def revert_version(
     """Give a file the content and attributes of a version. An existing file keeps its deadline.
 
     Raises NoSuchFileError or GoneError if the version can't be read, ClashError, VersionError, and BadRequestError if
-    a released lock would come back.
+    a held lock would be replaced or a released one would come back.
     """
     await refuse_clash(session, name, version)
     before = await _current(session, name)
+    _refuse_held_lock(name, before)
     if not before.version:
-        await _refuse_lock(session, name, version)
+        await _refuse_released_lock(session, name, version)
     checks = conditions if if_version is None else (*conditions, Check(name, if_version))
     proposal = Proposal((*checks, Revert(name, version)), is_transaction=bool(checks))
     try:
@@ -92,7 +93,14 @@ async def _current(session: AnySession, name: Name) -> File:
         return File(0, 0, 0, b"")
 
 
-async def _refuse_lock(session: AnySession, name: Name, version: int) -> None:
+def _refuse_held_lock(name: Name, current: File) -> None:
+    kind = kind_of(name, current)
+    if kind is not None:
+        text = name.decode(errors="replace")
+        raise BadRequestError(f"{text} is {kind.noun}, which a revert never replaces: wait until it is released")
+
+
+async def _refuse_released_lock(session: AnySession, name: Name, version: int) -> None:
     old = expect(Details, await session.call(Info(name, version=version))).file
     kind = kind_of(name, old, is_past=True)
     if kind is not None:
@@ -106,6 +114,7 @@ async def _write_again(
     """Bring back a version that only the history has, and return the new version."""
     can_keep = await can_keep_deadlines(session)
     current = await _current(session, name)
+    _refuse_held_lock(name, current)
     # An older cluster could keep the deadline only for an edit, which would damage a file that a mount has open.
     exptime = KEEP_EXPTIME if can_keep else current.exptime(0)
     required = current.version if if_version is None else if_version

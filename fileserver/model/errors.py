@@ -69,6 +69,7 @@ class Reason(Enum):
     IN_USE = "{} is locked by {}: stop the program that uses the file, and try again"
     BAD_LEASE = "a lease is a word of up to 64 ASCII characters, and lasts at most {} seconds"
     BAD_SPANS = "list at most {} ranges that aren't empty, such as s0-10,x20-21"
+    REVERT_OF_LOCK = "a revert neither replaces a held lock nor brings back a released one"
     TOO_MANY_LOCKS = "this user or the cluster has too many leases or locks: release some"
     BAD_VERSION = "this isn't a kept version as a backup has it"
     IS_CURRENT = "this is the current version, which can't be purged: replace or delete the file first"

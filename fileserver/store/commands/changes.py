@@ -431,6 +431,11 @@ class Changes:
         """Whether all ways to bring back a version preserve the expiry, and not just `Revert`."""
         return self._state.cluster_version >= VERSION_7
 
+    @property
+    def file_reverts_spare_locks(self) -> bool:
+        """Whether `Revert` leaves locks alone, and not just `RevertAll`."""
+        return self._state.cluster_version >= VERSION_7
+
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
         """Bring back a kept version."""
         new = self.copy_version(name, file, name, file.attributes, deadline_us)

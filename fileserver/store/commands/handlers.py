@@ -159,10 +159,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.SetLifecycle():
             kept_handlers.set_lifecycle(command, changes)
         case commands.Revert():
-            changes.open(command.name)  # A missing permission takes precedence over a missing version.
-            file = require_version(changes.read_version(command.name, command.version), ANY_VERSION)
-            deadline_us = changes.deadline_after_revert(command.name, file)
-            return changes.revert(command.name, file, deadline_us).version
+            return kept_handlers.revert_file(command, changes)
         case commands.RevertAll():
             return kept_handlers.revert_all(command, changes)
         case commands.MarkDeleted():

@@ -12,7 +12,7 @@ from fileserver.model.files import File, Name, Origin, unfold_origin
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
 from fileserver.model.keeping.tombstones import recorded_ttl
-from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.lock_marks import is_live_lock, was_lock
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
 from fileserver.model.versions import VERSION_4, VERSION_5
@@ -38,6 +38,19 @@ _STEPS_PER_WHOLE_SEARCH: Final = 10_000
 _STATES: Final = frozenset(map(int, RuleState))
 _TRANSACTION_VERSIONS_MAX: Final = 2 * (commands.BY_PREFIX_FILES_MAX + commands.TRANSACTION_COMMANDS_MAX)
 """A rename takes two versions."""
+
+
+def revert_file(command: commands.Revert, changes: Changes) -> int:
+    """Bring back a current or kept version of one file."""
+    current = changes.open(command.name)  # A missing permission takes precedence over a missing version.
+    file = changes.read_version(command.name, command.version)
+    if file is None:
+        raise Refused(NOT_FOUND)
+    is_lock = was_lock(file) if current is None else is_live_lock(current)
+    if is_lock and changes.file_reverts_spare_locks:
+        raise Refused(Invalid(Reason.REVERT_OF_LOCK))
+    deadline_us = changes.deadline_after_revert(command.name, file)
+    return changes.revert(command.name, file, deadline_us).version
 
 
 def revert_all(command: commands.RevertAll, changes: Changes) -> Work[int]:

@@ -56,6 +56,8 @@ def _reverted(model, name, old):
 
 
 def file_revert(model, name, old, may_fail):
+    if model.tree.has_lock(name):
+        return Intent(obstacle=f"{name} is a lock")
     if old.has_lock_mark and name not in model.tree.files:
         return Intent(obstacle=f"{name} was a lock")
     return Intent({name: _reverted(model, name, old)}, may_fail=may_fail, may_exceed_quota=True)

@@ -336,6 +336,19 @@ def test_a_released_lock_does_not_come_back(scene):
 
 
 @in_both_versions
+@pytest.mark.parametrize("prefix", ["", "no-rule/"])
+def test_a_held_lock_is_not_replaced(scene, prefix):
+    scene.a = prefix + scene.a
+    scene.old = scene.client.write(scene.a, "data")
+    scene.client.delete(scene.a)
+    with scene.client.lock(scene.a) as lock:
+        for way in FILE_REVERTS:
+            with pytest.raises((BadRequestError, AssertionError), match="is a lock"):
+                scene.do(way)
+        assert scene.client.stat(scene.a).version == lock.version
+
+
+@in_both_versions
 def test_a_partial_restore(scene):
     scene.client.write(scene.b, "1", expires_in_seconds=TTL)
     scene.do("fs backup {backup}")

@@ -3,9 +3,11 @@
 import pytest
 
 from fileserver.model.commands import CopyVersion, DeleteVersion, Revert, RevertAll, SetRule, Write
+from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.tombstones import recorded_ttl
+from fileserver.model.lock_marks import LOCK_MARK
 from tests.stage1_fileserver.store.store_commands import SECOND_US, delete, new_store, propose, restored, run, write
 
 pytestmark = pytest.mark.covered
@@ -61,3 +63,17 @@ def test_an_expired_file_that_is_reverted_by_name_expires_again():
 )
 def test_an_imported_ttl_is_bounded(text, ttl):
     assert recorded_ttl((("quintet-ttl", text),)) == ttl
+
+
+@pytest.mark.parametrize(("cluster_version", "result"), [(6, 3), (7, Invalid(Reason.REVERT_OF_LOCK))])
+def test_a_held_lock_is_not_replaced(cluster_version, result):
+    store = store_with_token(cluster_version)
+    run(store, propose(Write(NAME, b"holder", 10, (LOCK_MARK,))), clock_us=SECOND_US)
+    assert run(store, propose(Revert(NAME, 1)), clock_us=SECOND_US) == [result]
+
+
+@pytest.mark.parametrize(("cluster_version", "result"), [(6, 4), (7, Invalid(Reason.REVERT_OF_LOCK))])
+def test_a_released_lock_does_not_come_back(cluster_version, result):
+    store = store_with_token(cluster_version)
+    run(store, propose(Write(NAME, b"holder", 10, (LOCK_MARK,))), delete(NAME), clock_us=SECOND_US)
+    assert run(store, propose(Revert(NAME, 2)), clock_us=SECOND_US) == [result]

@@ -894,6 +894,10 @@ class FilesModel:
         if file is None:
             return NOT_FOUND
         if isinstance(command, c.Revert):
+            now = self.past[name][-1]
+            revives_lock = not now.version and LOCK_MARK in file.attributes
+            if (now.is_held_lock or revives_lock) and self.cluster_version >= VERSION_7:
+                return Invalid(Reason.REVERT_OF_LOCK)
             return self._revert(index, name, file, self._reverted_deadline(name, file))
         file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
         copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
