@@ -7,6 +7,9 @@ So the server that receives the content hashes it as it arrives, and only true c
 A command without the whole content, such as a patch, can't prove a checksum, so it can't set one. Three senders are
 trusted instead. The gateway has hashed the content itself. Imports and ``bin/fs copy`` have to reproduce their source
 exactly; the latter is recognized by `SOURCE_ATTRIBUTE`, which ``info`` hides, so that nobody passes it on.
+
+A trailer after large content is trusted too. Its purpose is a checksum that was computed while sending, and it names
+the algorithm only when the content has passed.
 """
 
 from __future__ import annotations
@@ -84,6 +87,7 @@ class ChecksumCheck:
         if self._needs_only_crc:
             claims = {_FASTEST: claims[_FASTEST]}
         self._hashes: Final[dict[str, Hash]] = {}
+        self._trusted: Final[set[str]] = set()
         if not claims or not isinstance(command, Write | Cas | PutPart):
             return
         sizes = parse_parts(dict(command.attributes).get(PARTS_ATTRIBUTE, ""))
@@ -97,9 +101,14 @@ class ChecksumCheck:
 
     def add(self, content: Content) -> None:
         """Hash more content."""
+        self._trusted.clear()
         for each in self._hashes.values():
             for piece in loaded_pieces(content):
                 each.update(piece)
+
+    def trust(self, attributes: Attributes) -> None:
+        """Accept these checksums without proof, unless more content follows."""
+        self._trusted.update(key for key, _ in attributes)
 
     def tee(self, sink: Callable[[bytes], None]) -> Callable[[bytes], None]:
         """Return a sink that hashes content, and passes it on."""
@@ -114,7 +123,8 @@ class ChecksumCheck:
         """Return the command without false checksums. Those of unknown algorithms go with them."""
         claims = _claims_in(command)
         proven = {key for key in self._hashes if claims.get(key) == self._computed(key)}
-        if proven == claims.keys() or (proven and self._needs_only_crc):
+        proven |= self._trusted & claims.keys()
+        if proven == claims.keys() or (self._needs_only_crc and _FASTEST in proven):
             return command
         attributes: Attributes = getattr(command, "attributes", ())
         # An empty value asks for the removal of its key.

@@ -26,7 +26,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
 from fileserver.model.errors import Error, Reason, invalid
-from fileserver.model.files import flags_of, with_flags
+from fileserver.model.files import Attributes, flags_of, with_flags
 from fileserver.model.values import replace
 from fileserver.protocol.details import attributes_of, parse_attributes
 from fileserver.protocol.requests import BadRequest, More, Request, Trailer
@@ -189,19 +189,27 @@ class Transaction:
         commands[start:] = map(without_content, commands[start:])
         return self._staging
 
+    def _check_trailer(self, position: int, added: Attributes) -> None:
+        """Verify a trailer's checksums if the content is still in memory, and otherwise trust them."""
+        if self._new_check is None:
+            return
+        if self._staging is None or position not in self._checks:
+            self._checks[position] = self._new_check(self._commands[position])
+        if self._staging is not None:
+            self._checks[position].trust(added)
+
     def _add_trailer(self, trailer: Trailer) -> Error | None:
         for position in reversed(range(len(self._commands))):
             command = self._commands[position]
             if isinstance(command, Write | Cas | PutPart):
                 try:
-                    pairs = with_flags(0, command.attributes) + parse_attributes(bytes_of(trailer.content))
+                    added = parse_attributes(bytes_of(trailer.content))
+                    pairs = with_flags(0, command.attributes) + added
                     attributes = with_flags(flags_of(command.attributes), attributes_of(dict(pairs)))
                 except ValueError as error:
                     return self._refuse(str(error))
                 self._commands[position] = amended = replace(command, attributes=attributes)
-                if self._new_check is not None and position not in self._checks:
-                    # The content has passed without being hashed, so this check proves nothing.
-                    self._checks[position] = self._new_check(command)
+                self._check_trailer(position, added)
                 size = metadata_bytes_in(amended) - metadata_bytes_in(command)
                 self._metadata_bytes += size
                 self._hold(size)

@@ -65,7 +65,16 @@ def test_a_change_without_the_whole_content_sets_no_checksum(change):
     assert stored_after(prefix(described(b"old")) + change) == TYPE
 
 
-def test_a_trailer_sets_no_checksum():
+@pytest.mark.parametrize("size", [3, 300_000])
+@pytest.mark.parametrize("given", [b"", prefix(TYPE), prefix({"checksum-crc32": "AAAAAA=="})], ids=range(3))
+def test_a_checksum_can_follow_its_content(given, size):
+    content = b"n" * size
+    queued = b"begin\r\n" + given + request(b"write b/f", content) + prefix(described(content), b"trailer")
+    assert stored_after(queued + b"commit\r\n") == described(content)
+    assert stored_after(queued + request(b"more", b"x") + b"commit\r\n") == TYPE
+
+
+def test_a_false_checksum_after_small_content_is_dropped():
     trailer = prefix(described(b"old"), b"trailer")
     assert stored_after(b"begin\r\nwrite b/f 1\r\nx\r\n%bcommit\r\n" % trailer) == TYPE
 
