@@ -60,7 +60,6 @@ from fileserver.client.results import (
     versioned,
 )
 from fileserver.client.streaming.local_file import Readable, Writable
-from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
@@ -477,6 +476,8 @@ class Scan:
     """Lists files page by page. It holds no connection in between, so it needn't be closed."""
 
     def __init__(self, client: Operations, prefix: bytes | str) -> None:
+        from fileserver.client.streaming.single_reader import SingleReader  # noqa: PLC0415 - few programs need it
+
         self._client: Final = client
         self._prefix: Final = encode_prefix(prefix)
         self._page: Iterator[ListedFile] = iter(())

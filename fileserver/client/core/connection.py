@@ -30,6 +30,7 @@ from fileserver.client.errors import (
     ProtocolError,
     VersionError,
 )
+from fileserver.client.forks import Origin
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, VersionPage
 from fileserver.model.commands import DECLARATIONS, Proposal
@@ -75,7 +76,7 @@ class Connection:
         """False once an exchange has failed or was interrupted, so that nobody else can get its reply."""
         self.now: Final = driver.now
         self._driver: Final = driver
-        self._process_id: Final = driver.process_id()
+        self.origin: Final = Origin()
         self._request_ids: Final = RequestIds(driver)
         self._author = b""
         self._last_reply_at = self._checked_at = -math.inf
@@ -83,12 +84,11 @@ class Connection:
     @property
     def is_ours(self) -> bool:
         """Whether the connection belongs to this process, and not to its parent."""
-        return self._process_id == self._driver.process_id()
+        return not self.origin.is_inherited
 
     def is_usable(self) -> bool:
         """Return whether another request can be sent. It can't if the server has closed the connection meanwhile."""
-        is_ours = self._process_id == self._driver.process_id()  # The property would cost each request a call.
-        return is_ours and self.stream.parser.is_idle and self.stream.channel.is_quiet()
+        return not self.origin.is_inherited and self.stream.parser.is_idle and self.stream.channel.is_quiet()
 
     def close(self) -> None:
         """Close the connection."""

@@ -78,9 +78,6 @@ class Driver(Protocol):
     def lease_time(self) -> float:
         """Return seconds on a steady clock that also advances while the computer sleeps, as the cluster's does."""
 
-    def process_id(self) -> int:
-        """Return a number that is different after a fork."""
-
     def home(self) -> object:
         """Identify where the caller runs: its process, and its event loop if it has one.
 

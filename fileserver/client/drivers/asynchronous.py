@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
@@ -18,6 +17,7 @@ import sniffio
 from fileserver.client.core.driver import Flag, Task
 from fileserver.client.drivers.lookups import is_ip_address
 from fileserver.client.drivers.nonblocking import NonBlockingChannel, NonBlockingDriver
+from fileserver.client.forks import process_id
 
 T = TypeVar("T")
 _BLOCKED_SECONDS = 1.0
@@ -63,8 +63,8 @@ class AnyioDriver(NonBlockingDriver):
         if sniffio.current_async_library() == "trio":
             import trio  # noqa: PLC0415 - asyncio programs needn't wait for this
 
-            return os.getpid(), trio.lowlevel.current_trio_token()
-        return os.getpid(), asyncio.get_running_loop()
+            return process_id(), trio.lowlevel.current_trio_token()
+        return process_id(), asyncio.get_running_loop()
 
     async def sleep(self, seconds: float) -> None:
         await anyio.sleep(seconds)

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 from fileserver.client.core.driver import Channel, Flag, Task, run
 from fileserver.client.core.failures import NoConnectionError
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.client.forks import process_id
 from fileserver.config import Address
 
 T = TypeVar("T")
@@ -26,7 +27,7 @@ class BlockingDriver(SystemDriver):
     is_blocking = True
 
     def home(self) -> object:
-        return self.process_id()
+        return process_id()
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop

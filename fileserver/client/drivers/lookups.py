@@ -6,12 +6,12 @@ given it up, and later requests use its result.
 
 from __future__ import annotations
 
-import os
 import socket
 import threading
 import time
 
 from fileserver.client.core.failures import NoConnectionError, SlowSetupError
+from fileserver.client.forks import Origin
 
 FRESH_SECONDS = 30.0
 """How long to use a result without asking again."""
@@ -58,7 +58,7 @@ class _Lookup:
         self.error = ""
         self.finished = threading.Event()
         self._host = host
-        self._process_id = os.getpid()
+        self._origin = Origin()
         self._finished_at = 0.0
         try:
             threading.Thread(target=self._run, name=f"lookup of {host}", daemon=True).start()
@@ -68,7 +68,7 @@ class _Lookup:
     def is_outdated(self) -> bool:
         """Return whether to start another one. After a fork, the thread of an unfinished lookup is missing."""
         if not self.finished.is_set():
-            return self._process_id != os.getpid()
+            return self._origin.is_inherited
         return bool(self.error) or time.monotonic() > self._finished_at + FRESH_SECONDS
 
     def _run(self) -> None:

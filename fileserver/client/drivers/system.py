@@ -47,9 +47,6 @@ class SystemDriver:
     def lease_time(self) -> float:
         return time.clock_gettime(_LEASE_CLOCK)
 
-    def process_id(self) -> int:
-        return os.getpid()
-
 
 class SocketChannel:
     """A connected socket. `Channel` explains the methods."""

@@ -48,7 +48,6 @@ class _Block:
         self.cancellation: Final = anyio.get_cancelled_exc_class()
         self.task_id: Final = _task_id()
         self.home = driver.home()
-        self.process_id = driver.process_id()
         self._loop_time: Final = anyio.current_time
 
     def cancel_in(self, seconds: float) -> None:
@@ -145,8 +144,7 @@ class _LockScope:
     async def _release_elsewhere(self) -> None:
         """Release the lock without the background task, which this loop can't wake. It ends at its next renewal."""
         assert self._holding is not None, "only a lock that was acquired can be passed around"
-        is_ours = self.block.process_id == self._driver.process_id()  # A fork doesn't own the lock.
-        if is_ours and self._is_wanted:
+        if not self._holding.origin.is_inherited and self._is_wanted:
             self._ending = _Ending.OTHER_LOOP
             await self._holding.release()
 

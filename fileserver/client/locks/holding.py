@@ -16,6 +16,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
+from fileserver.client.forks import Origin
 from fileserver.client.locks.lock_file import LockFile
 from fileserver.model.commands import Proposal
 
@@ -30,6 +31,7 @@ class Holding:
     def __init__(self, session: Session, lock_file: LockFile) -> None:
         self.lock_file: Final = lock_file
         self.driver: Final = session.driver
+        self.origin: Final = Origin()
         self._session: Final = session
         self._breaks: Final = session.servers.breaks
         self._now: Final = session.driver.lease_time
@@ -39,7 +41,9 @@ class Holding:
     @property
     def seconds_left(self) -> float:
         """For how long the lock is held even if it can't be renewed; 0 if it was lost or released."""
-        if self._breaks != self._session.servers.breaks:  # Another holder may have the same version there.
+        if self.origin.is_inherited:
+            self.lose("it was acquired before a fork, and only the parent process holds it")
+        elif self._breaks != self._session.servers.breaks:  # Another holder may have the same version there.
             self.lose(REPLACED)
         return self.lock_file.seconds_left(self._now())
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from collections.abc import Callable, Iterator
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -47,13 +46,12 @@ class HeldLock(BaseHeldLock):
     def __init__(self, holding: Holding) -> None:
         """Begin to renew the lock."""
         super().__init__(holding)
-        self._process_id = os.getpid()
         self._is_released = False
         self._renewals = holding.driver.spawn(holding.keep, f"lock {holding.lock_file.name.decode()}")
 
     def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""
-        if self._process_id != os.getpid() or self._is_released:  # A fork doesn't own it.
+        if self._holding.origin.is_inherited or self._is_released:
             return
         self._holding.stop()
         run(self._renewals.join())

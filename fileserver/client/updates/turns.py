@@ -18,6 +18,7 @@ from contextlib import contextmanager
 from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Driver, Flag
+from fileserver.client.forks import Origin, ProcessMutex
 
 T = TypeVar("T")
 _STALL_SECONDS_MAX: Final = 5.0
@@ -79,15 +80,14 @@ class UpdateQueues:
         self._driver: Final = driver
         self._stall_seconds: Final = min(timeout_seconds, _STALL_SECONDS_MAX)
         self._queues: Final[dict[object, _Queue]] = {}
-        self._mutexes: Final[dict[int, threading.RLock]] = {}
-        """By process id, because a fork may copy a mutex that another thread holds."""
+        self._mutex: Final = ProcessMutex()
 
     @contextmanager
     def join(self, name: bytes) -> Iterator[Turn]:
         """Hold a place in a name's queue. A block that raises no exception counts as a successful update."""
         driver = self._driver
-        process_id = driver.process_id()
-        mutex = self._mutexes.setdefault(process_id, threading.RLock())
+        origin = Origin()
+        mutex = self._mutex.here()
         key: object = (driver.home(), name)  # Flags work only within one process and event loop.
         if _nesting.depth:
             key = object()  # A queue of its own.
@@ -100,7 +100,7 @@ class UpdateQueues:
             yield Turn(driver, queue, is_first, self._stall_seconds)
             queue.progress_at = driver.now()
         finally:
-            if driver.process_id() == process_id:  # The function may have forked.
+            if not origin.is_inherited:  # The function may have forked.
                 with mutex:
                     self._leave(key, is_first)
 

@@ -112,10 +112,6 @@ class SimulatedDriver:
         """See Driver."""
         return (self.loop.now_us - self._booted_us) * self._rate / 1e6
 
-    def process_id(self) -> int:
-        """See Driver."""
-        return 1
-
     def home(self) -> object:
         """See Driver."""
         return 1
