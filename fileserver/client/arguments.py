@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
+from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
@@ -25,6 +26,8 @@ from fileserver.protocol.fields import EXPTIME, OFFSET, SIZE, VERSION, Field, Li
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
 Content: TypeAlias = bytes | bytearray | memoryview | mmap | str
+AnyName: TypeAlias = bytes | str | os.PathLike[str]
+"""A name, or a PurePosixPath. Naming that class here would load pathlib in every program."""
 AnyPath: TypeAlias = str | bytes | os.PathLike[str]
 Seconds: TypeAlias = float | timedelta
 When: TypeAlias = int | datetime | timedelta
@@ -52,7 +55,7 @@ def _addresses(server: str | Address) -> Iterable[Address]:
         return [server]
     if not isinstance(server, str):
         raise TypeError(f"a server must be given as 'host:port' or as an Address, not as {server!r}")
-    return map(Address.parse, server.replace(",", " ").split())
+    return parse_hosts(server)
 
 
 def check_timeout(seconds: Seconds) -> float:
@@ -75,10 +78,10 @@ def check_wait(meaning: str, seconds: Seconds) -> float:
     return float(seconds)
 
 
-def encode_name(name: bytes | str) -> bytes:
+def encode_name(name: AnyName) -> bytes:
     """Encode a name, escaping white space and control characters."""
     if not isinstance(name, str | bytes | bytearray | memoryview):
-        raise TypeError(f"a name must be str or bytes, not {type(name).__name__}")
+        name = names.name_of(encode_path(name))
     try:
         encoded = name.encode() if isinstance(name, str) else bytes(name)
     except UnicodeEncodeError:
@@ -97,8 +100,22 @@ def encode_name(name: bytes | str) -> bytes:
     return encoded
 
 
-def name_of(path: bytes | str) -> str:
+def encode_path(path: object) -> bytes:
+    """Encode a PurePosixPath without escaping it. The top folder, which pathlib spells ``.``, is empty."""
+    from pathlib import PurePosixPath  # noqa: PLC0415 - whoever passes one has loaded it
+
+    if not isinstance(path, PurePosixPath):
+        raise TypeError(f"a name must be str or bytes, not {type(path).__name__}; a PurePosixPath works too")
+    try:
+        return str(path).encode() if path.parts else b""
+    except UnicodeEncodeError:
+        raise BadRequestError(f"a name must be valid UTF-8: {path!a}") from None
+
+
+def name_of(path: AnyName) -> str:
     """Return the name of the file with this path. They differ only in white space, control characters and ``%``."""
+    if isinstance(path, os.PathLike):
+        path = encode_path(path)
     return names.name_of(path.encode() if isinstance(path, str) else path).decode()
 
 
@@ -110,9 +127,21 @@ def encode_attributes(attributes: Mapping[str, str] | None) -> Attributes:
         raise BadRequestError(str(error)) from None
 
 
-def encode_prefix(prefix: bytes | str) -> bytes:
-    """Encode the start of names, which may be empty."""
+def encode_prefix(prefix: AnyName) -> bytes:
+    """Encode the start of names, which may be empty.
+
+    A PurePosixPath means a folder: it drops its trailing slash, and ``app/`` must not select ``apple``.
+    """
+    if not isinstance(prefix, str | bytes) and isinstance(prefix, os.PathLike):
+        prefix = names.name_of(encode_path(prefix))
+        if prefix and not prefix.endswith(b"/"):
+            prefix += b"/"
     return encode_name(prefix) if prefix else b""
+
+
+def encode_nonempty_prefix(prefix: AnyName) -> bytes:
+    """Encode the prefix of a request that must not select all files."""
+    return encode_name(encode_prefix(prefix) if isinstance(prefix, os.PathLike) else prefix)
 
 
 def encode_client(name: bytes | str) -> bytes:
@@ -202,7 +231,7 @@ def _not_negative(field: Field, number: int) -> int:
 
 
 def write_command(
-    name: bytes | str,
+    name: AnyName,
     content: Content,
     expires_in_seconds: Seconds | None,
     attributes: Mapping[str, str] | None = None,
@@ -224,7 +253,7 @@ def write_command(
 
 
 def cas_command(
-    name: bytes | str,
+    name: AnyName,
     version: int,
     content: Content,
     expires_in_seconds: Seconds | None,
@@ -254,51 +283,51 @@ def _refuse_expiry(expires_in_seconds: Seconds | None) -> None:
         raise ValueError(f"pass either keep_expiry or expires_in_seconds={expires_in_seconds!r}, not both")
 
 
-def increment_command(name: bytes | str, by: int, expires_in_seconds: Seconds | None) -> commands.AddToCounter:
+def increment_command(name: AnyName, by: int, expires_in_seconds: Seconds | None) -> commands.AddToCounter:
     """Return the command that adds to a counter."""
     return commands.AddToCounter(encode_name(name), whole_number("by", by), check_seconds(expires_in_seconds or 0))
 
 
-def append_command(name: bytes | str, content: Content, expires_in_seconds: Seconds | None) -> commands.Append:
+def append_command(name: AnyName, content: Content, expires_in_seconds: Seconds | None) -> commands.Append:
     """Return the command that adds to a file. The server fills in the size limit."""
     exptime = commands.KEEP_EXPTIME if expires_in_seconds is None else check_seconds(expires_in_seconds)
     return commands.Append(encode_name(name), encode_content(content), 0, exptime)
 
 
-def patch_command(name: bytes | str, offset: int, content: Content) -> commands.Patch:
+def patch_command(name: AnyName, offset: int, content: Content) -> commands.Patch:
     """Return the command that replaces some bytes of a file. The server fills in the size limit."""
     offset = _not_negative(OFFSET, whole_number("the offset", offset))
     return commands.Patch(encode_name(name), offset, encode_content(content), 0)
 
 
-def truncate_command(name: bytes | str, size: int) -> commands.Truncate:
+def truncate_command(name: AnyName, size: int) -> commands.Truncate:
     """Return the command that gives a file a size. The server fills in the size limit."""
     return commands.Truncate(encode_name(name), _not_negative(SIZE, whole_number("the size", size)), 0)
 
 
-def delete_command(name: bytes | str, version: int | None) -> commands.Delete:
+def delete_command(name: AnyName, version: int | None) -> commands.Delete:
     """Return the command that deletes a file, or a version of it."""
     return commands.Delete(encode_name(name), commands.ANY_VERSION if version is None else check_version(version))
 
 
-def touch_command(name: bytes | str, expires_in_seconds: Seconds, version: int | None = None) -> commands.Touch:
+def touch_command(name: AnyName, expires_in_seconds: Seconds, version: int | None = None) -> commands.Touch:
     """Return the command that sets when a file expires."""
     if version is not None:
         return commands.TouchVersion(encode_name(name), check_seconds(expires_in_seconds), check_version(version))
     return commands.Touch(encode_name(name), check_seconds(expires_in_seconds))
 
 
-def attributes_command(name: bytes | str, attributes: Mapping[str, str]) -> commands.SetAttributes:
+def attributes_command(name: AnyName, attributes: Mapping[str, str]) -> commands.SetAttributes:
     """Return the command that changes some attributes of a file."""
     return commands.SetAttributes(encode_name(name), encode_attributes(attributes))
 
 
-def copy_command(name: bytes | str, target: bytes | str, attributes: Mapping[str, str] | None) -> commands.Copy:
+def copy_command(name: AnyName, target: AnyName, attributes: Mapping[str, str] | None) -> commands.Copy:
     """Return the command that copies a file, with its own attributes unless others are given."""
     return commands.Copy(encode_name(name), encode_name(target), encode_attributes(attributes), attributes is None)
 
 
-def keep_command(prefix: bytes | str, days: float | timedelta | None, versions: int | None) -> commands.SetRule:
+def keep_command(prefix: AnyName, days: float | timedelta | None, versions: int | None) -> commands.SetRule:
     """Return the command that replaces a rule. It takes 0 for no limit, which a caller who passes 0 doesn't mean."""
     age_us = 0
     if days is not None:

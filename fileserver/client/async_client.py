@@ -11,7 +11,16 @@ from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, When, encode_content, encode_prefix
+from fileserver.client.arguments import (
+    AnyName,
+    AnyPath,
+    Content,
+    Seconds,
+    ServerList,
+    When,
+    encode_content,
+    encode_prefix,
+)
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import AsyncDump
@@ -78,18 +87,18 @@ class AsyncClient(Operations):
     aclose = close
     """The name that ``contextlib.aclosing`` and Trio expect."""
 
-    def scan(self, prefix: bytes | str = b"") -> AsyncIterator[ListedFile]:
+    def scan(self, prefix: AnyName = b"") -> AsyncIterator[ListedFile]:
         """Iterate over files with ``async for``, as `Client.scan` does."""
         return Scan(self, prefix)
 
-    def dump(self, prefix: bytes | str = b"") -> AsyncDump:
+    def dump(self, prefix: AnyName = b"") -> AsyncDump:
         """Stream files as `Client.dump` does. Begin with ``async with``, and iterate with ``async for``."""
         return AsyncDump(self.session, prefix)
 
     async def put(
         self,
         local: AnyPath,
-        path: bytes | str | None = None,
+        path: AnyName | None = None,
         *,
         delete: bool = False,
         exclude: str | Iterable[str] = (),
@@ -103,7 +112,7 @@ class AsyncClient(Operations):
         return await methods.await_in_thread(job.put, local, path)
 
     async def revert_all(
-        self, prefix: bytes | str, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
+        self, prefix: AnyName, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
     ) -> int:
         """Make the files with a prefix what they were then, as `Client.revert_all` does."""
         from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
@@ -116,7 +125,7 @@ class AsyncClient(Operations):
 
     async def get(
         self,
-        path: bytes | str,
+        path: AnyName,
         local: AnyPath | None = None,
         *,
         delete: bool = False,
@@ -137,29 +146,29 @@ class AsyncClient(Operations):
         """Collect changes in ``async with``, as `Client.transaction` does. Collecting them needs no ``await``."""
         return AsyncTransaction(self.session)
 
-    def watch(self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True) -> AsyncWatch:
+    def watch(self, prefix: AnyName = b"", *, after: int | None = None, with_content: bool = True) -> AsyncWatch:
         """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
         watch = AsyncWatch(Watcher(self.session, prefix, after, with_content=with_content))
         self._watches.add(watch)
         return watch
 
-    def mirror(self, prefix: bytes | str = b"") -> AsyncMirror:
+    def mirror(self, prefix: AnyName = b"") -> AsyncMirror:
         """Mirror files as `Client.mirror` does. ``async with`` loads them, and reading needs no ``await``."""
         return AsyncMirror(self.session, prefix)
 
-    def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> AsyncLock:
+    def lock(self, name: AnyName, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> AsyncLock:
         """Hold a lock in ``async with``, like `Client.lock`. Losing it cancels the block and raises LockLostError."""
         terms = Terms.checked(name, None, lease_seconds, wait_seconds)
         return AsyncLock(partial(Contender, self.session, terms, self._waiters), self._locks)
 
     def election(
-        self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
+        self, name: AnyName, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
     ) -> AsyncLock:
         """Lead in ``async with``, as `Client.election` does. Losing the lead is like losing a `lock`."""
         terms = Terms.checked(name, encode_content(value), lease_seconds, wait_seconds)
         return AsyncLock(partial(Contender, self.session, terms, self._waiters), self._locks)
 
-    def watch_leader(self, name: bytes | str) -> AsyncLeaderWatch:
+    def watch_leader(self, name: AnyName) -> AsyncLeaderWatch:
         """Follow an election as `Client.watch_leader` does. Begin with ``async with``, and use ``async for``."""
         watch = AsyncLeaderWatch(Observer(self.session, name))
         self._watches.add(watch)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
+    AnyName,
     AnyPath,
     Content,
     Seconds,
@@ -61,7 +62,7 @@ class Client:
     """A client of one cluster, given the client addresses of some of its servers.
 
     An address is text such as ``"127.0.0.1:8080"`` or an :class:`Address`. Text can also list several, separated by
-    commas.
+    commas. The default port is 8080.
 
     Threads can share a client, and have a connection each. All requests can raise BadRequestError,
     NotAppliedError and ProtocolError. Those that change a file can also raise OutcomeUnknownError.
@@ -116,7 +117,7 @@ class Client:
 
     def read(
         self,
-        name: bytes | str,
+        name: AnyName,
         *,
         version: int | None = None,
         at: When | None = None,
@@ -138,7 +139,7 @@ class Client:
 
     def read_into(
         self,
-        name: bytes | str,
+        name: AnyName,
         file: Writable,
         *,
         version: int | None = None,
@@ -153,17 +154,17 @@ class Client:
         """
         return run(self._core.read_into(name, file, version=version, at=at, offset=offset, length=length))
 
-    def exists(self, name: bytes | str) -> bool:
+    def exists(self, name: AnyName) -> bool:
         """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""
         return run(self._core.exists(name))
 
-    def stat(self, name: bytes | str) -> File:
+    def stat(self, name: AnyName) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
         return run(self._core.stat(name))
 
     def write(
         self,
-        name: bytes | str,
+        name: AnyName,
         content: Content | Readable,
         *,
         expires_in_seconds: Seconds | None = 0,
@@ -185,7 +186,7 @@ class Client:
 
     def cas(
         self,
-        name: bytes | str,
+        name: AnyName,
         version: int,
         content: Content | Readable,
         *,
@@ -210,7 +211,7 @@ class Client:
             )
         )
 
-    def increment(self, name: bytes | str, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
+    def increment(self, name: AnyName, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
         """Add to a counter, and return the new number. ``by`` may be negative.
 
         A missing file counts as 0 and gets the expiry. An existing file keeps its deadline.
@@ -222,7 +223,7 @@ class Client:
 
     def append(
         self,
-        name: bytes | str,
+        name: AnyName,
         content: Content | Readable,
         *,
         expires_in_seconds: Seconds | None = None,
@@ -233,7 +234,7 @@ class Client:
         """
         return run(self._core.append(name, content, expires_in_seconds=expires_in_seconds))
 
-    def patch(self, name: bytes | str, offset: int, content: Content | Readable) -> int:
+    def patch(self, name: AnyName, offset: int, content: Content | Readable) -> int:
         """Replace the bytes of a file from an offset on, and return its version. A gap is filled with zeros.
 
         Raises:
@@ -241,7 +242,7 @@ class Client:
         """
         return run(self._core.patch(name, offset, content))
 
-    def truncate(self, name: bytes | str, size: int) -> int:
+    def truncate(self, name: AnyName, size: int) -> int:
         """Shorten a file, or extend it with zeros, and return its version.
 
         Raises:
@@ -249,16 +250,16 @@ class Client:
         """
         return run(self._core.truncate(name, size))
 
-    def delete(self, name: bytes | str, version: int | None = None) -> None:
+    def delete(self, name: AnyName, version: int | None = None, *, missing_ok: bool = False) -> None:
         """Delete a file; with ``version``, only if the file has it.
 
         Raises:
             VersionError: the file has another version.
-            NoSuchFileError: there is no such file.
+            NoSuchFileError: there is no such file, and ``missing_ok`` is false.
         """
-        run(self._core.delete(name, version))
+        run(self._core.delete(name, version, missing_ok=missing_ok))
 
-    def touch(self, name: bytes | str, expires_in_seconds: Seconds, *, version: int | None = None) -> int:
+    def touch(self, name: AnyName, expires_in_seconds: Seconds, *, version: int | None = None) -> int:
         """Set when a file expires, 0 for never, and return its version; with ``version``, only if the file has it.
 
         Raises:
@@ -267,41 +268,41 @@ class Client:
         """
         return run(self._core.touch(name, expires_in_seconds, version=version))
 
-    def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> int:
+    def set_attributes(self, name: AnyName, attributes: Mapping[str, str]) -> int:
         """Change some attributes of a file, and return its new version. Raises NoSuchFileError.
 
         An empty value removes its key. The other attributes, the content, the date and the expiry stay the same.
         """
         return run(self._core.set_attributes(name, attributes))
 
-    def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> int:
+    def copy(self, name: AnyName, target: AnyName, *, attributes: Mapping[str, str] | None = None) -> int:
         """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError.
 
         The copy never expires, and has the attributes of the original unless others are given.
         """
         return run(self._core.copy(name, target, attributes=attributes))
 
-    def rename(self, name: bytes | str, target: bytes | str) -> int:
+    def rename(self, name: AnyName, target: AnyName) -> int:
         """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError.
 
         A file called ``target`` is replaced.
         """
         return run(self._core.rename(name, target))
 
-    def rename_all(self, prefix: bytes | str, target: bytes | str) -> int:
+    def rename_all(self, prefix: AnyName, target: AnyName) -> int:
         """Replace a prefix in the names of up to 5,000 files at one instant, and return their number."""
         return run(self._core.rename_all(prefix, target))
 
-    def delete_all(self, prefix: bytes | str) -> int:
+    def delete_all(self, prefix: AnyName) -> int:
         """Delete up to 5,000 files with a prefix at one instant, and return their number."""
         return run(self._core.delete_all(prefix))
 
-    def info(self, name: bytes | str, *, at: When | None = None) -> FileInfo:
+    def info(self, name: AnyName, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
         return run(self._core.info(name, at=at))
 
     def share(
-        self, name: bytes | str, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
+        self, name: AnyName, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
     ) -> str:
         """Return a link to a file that works without signing in: a presigned URL of the S3 port.
 
@@ -321,10 +322,10 @@ class Client:
 
     def dir(
         self,
-        prefix: bytes | str = b"",
+        prefix: AnyName = b"",
         *,
         recursive: bool = False,
-        after: bytes | str = b"",
+        after: AnyName = b"",
         limit: int | None = None,
         at: When | None = None,
         skip_unknown: bool = False,
@@ -339,9 +340,9 @@ class Client:
 
     def list(
         self,
-        prefix: bytes | str = b"",
+        prefix: AnyName = b"",
         *,
-        after: bytes | str = b"",
+        after: AnyName = b"",
         limit: int | None = None,
         at: When | None = None,
         skip_unknown: bool = False,
@@ -351,7 +352,7 @@ class Client:
 
     def update(
         self,
-        name: bytes | str,
+        name: AnyName,
         function: Callable[[bytes], Content],
         *,
         create: bool = True,
@@ -370,7 +371,7 @@ class Client:
         return run(self._core.update(name, function, create=create, expires_in_seconds=expires_in_seconds))
 
     def log(
-        self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None
+        self, prefix: AnyName = b"", *, since: int | None = None, until: int | None = None
     ) -> tuple[LoggedChange, ...]:
         """Return the changes of files whose names start with a prefix, oldest first.
 
@@ -379,7 +380,7 @@ class Client:
         """
         return run(self._core.log(prefix, since=since, until=until))
 
-    def keep(self, prefix: bytes | str, *, days: float | timedelta | None = None, versions: int | None = None) -> None:
+    def keep(self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None) -> None:
         """Make or replace the rule that keeps earlier versions of the files with a prefix. Only its admins may.
 
         A version stays until it was replaced ``days`` ago, or until its file has ``versions`` newer kept ones. Without
@@ -387,26 +388,26 @@ class Client:
         """
         run(self._core.keep(prefix, days=days, versions=versions))
 
-    def leave_out(self, prefix: bytes | str) -> None:
+    def leave_out(self, prefix: AnyName) -> None:
         """Keep no new versions of the files with a prefix, although a rule covers them. `stop_keeping` undoes this.
 
         Raises NoSuchFileError if no rule covers them.
         """
         run(self._core.leave_out(prefix))
 
-    def stop_keeping(self, prefix: bytes | str) -> None:
+    def stop_keeping(self, prefix: AnyName) -> None:
         """End the rule for a prefix. What it has kept stays within its limits. Raises NoSuchFileError."""
         run(self._core.stop_keeping(prefix))
 
-    def rules(self, prefix: bytes | str = b"") -> tuple[Rule, ...]:
+    def rules(self, prefix: AnyName = b"") -> tuple[Rule, ...]:
         """Return the rules that apply to any name with a prefix, including ended ones that still have versions."""
         return run(self._core.rules(prefix))
 
-    def versions(self, name: bytes | str, *, limit: int | None = None) -> tuple[FileVersion, ...]:
+    def versions(self, name: AnyName, *, limit: int | None = None) -> tuple[FileVersion, ...]:
         """Return the versions of a file that can be read, and its deletions, newest first. Raises NoSuchFileError."""
         return run(self._core.versions(name, limit=limit))
 
-    def instant(self, name: bytes | str, at: When, *, skip_unknown: bool = False) -> Instant:
+    def instant(self, name: AnyName, at: When, *, skip_unknown: bool = False) -> Instant:
         """Return the version and date that ``at`` stands for, for a file or a folder such as ``"photos/"``.
 
         ``at`` is a version, a datetime (in local time unless it has a zone), or a timedelta for an age. Pass the
@@ -418,7 +419,7 @@ class Client:
         """
         return run(self._core.instant(name, at, skip_unknown=skip_unknown))
 
-    def revert(self, name: bytes | str, version: int) -> int:
+    def revert(self, name: AnyName, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version.
 
         An existing file keeps its deadline. If a deleted file comes back without an expiry, a warning is logged.
@@ -428,7 +429,7 @@ class Client:
         return run(self._core.revert(name, version))
 
     def revert_all(
-        self, prefix: bytes | str, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
+        self, prefix: AnyName, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
     ) -> int:
         """Make the files with a prefix what they were then, at one instant, and return how many have changed.
 
@@ -445,7 +446,7 @@ class Client:
         plan.log_warnings()
         return count
 
-    def purge(self, name: bytes | str, version: int | None = None) -> int:
+    def purge(self, name: AnyName, version: int | None = None) -> int:
         """Remove a file's earlier versions and deletions for good, or one of them, and return their number.
 
         Only admins may. Without ``version``, the number leaves out those that only the history had. Raises
@@ -453,11 +454,11 @@ class Client:
         """
         return run(self._core.purge(name, version))
 
-    def purge_all(self, prefix: bytes | str) -> int:
+    def purge_all(self, prefix: AnyName) -> int:
         """Remove the earlier versions of all files with a prefix for good, and return how many a rule had kept."""
         return run(self._core.purge_all(prefix))
 
-    def leader(self, name: bytes | str) -> Leader | None:
+    def leader(self, name: AnyName) -> Leader | None:
         """Return who leads in the `election` of this name; None if nobody does."""
         return run(self._core.leader(name))
 
@@ -489,7 +490,7 @@ class Client:
         """Tell a server the digest of most servers. If its own is another one, it stops."""
         run(self._core.compare(checkpoint, digest))
 
-    def scan(self, prefix: bytes | str = b"") -> Iterator[ListedFile]:
+    def scan(self, prefix: AnyName = b"") -> Iterator[ListedFile]:
         """Iterate over the files whose names start with a prefix, by path, fetching a page at a time.
 
         Unlike `list`, this isn't the state at one instant. A file that exists all the time appears exactly once.
@@ -497,7 +498,7 @@ class Client:
         pages = Scan(self._core, prefix)
         return chain.from_iterable(iter(lambda: run(pages.next_page()), ()))
 
-    def dump(self, prefix: bytes | str = b"") -> dumping.Dump:
+    def dump(self, prefix: AnyName = b"") -> dumping.Dump:
         """Return a context manager that streams the files with a prefix and their content, as of one instant."""
         from fileserver.client.dump import Dump  # noqa: PLC0415 - it takes time, and few need it
 
@@ -506,7 +507,7 @@ class Client:
     def put(
         self,
         local: AnyPath,
-        path: bytes | str | None = None,
+        path: AnyName | None = None,
         *,
         delete: bool = False,
         exclude: str | Iterable[str] = (),
@@ -534,7 +535,7 @@ class Client:
 
     def get(
         self,
-        path: bytes | str,
+        path: AnyName,
         local: AnyPath | None = None,
         *,
         delete: bool = False,
@@ -564,9 +565,7 @@ class Client:
         """
         return Transaction(self.session)
 
-    def watch(
-        self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True
-    ) -> watching.Watch:
+    def watch(self, prefix: AnyName = b"", *, after: int | None = None, with_content: bool = True) -> watching.Watch:
         """Return an iterator over the changes of files whose names start with a prefix: none missing, none repeated.
 
         It waits for the next change, and switches to another server when its own one fails. It begins after version
@@ -584,7 +583,7 @@ class Client:
         self._watches.add(watch)
         return watch
 
-    def mirror(self, prefix: bytes | str = b"") -> mirroring.Mirror:
+    def mirror(self, prefix: AnyName = b"") -> mirroring.Mirror:
         """Load the files whose names start with a prefix into a read-only mapping that is kept up to date.
 
         It never shows half of a transaction, and can be read while the cluster is unreachable. Close it, or use it in a
@@ -594,9 +593,7 @@ class Client:
 
         return Mirror(self.session, prefix)
 
-    def lock(
-        self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
-    ) -> locking.Lock:
+    def lock(self, name: AnyName, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> locking.Lock:
         """Return a context manager that holds a lock, which is a file of this name.
 
         The ``with`` statement waits for the lock, or raises LockHeldError after ``wait_seconds``. It gives a
@@ -609,7 +606,7 @@ class Client:
         return self._lock(name, None, lease_seconds, wait_seconds)
 
     def election(
-        self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
+        self, name: AnyName, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
     ) -> locking.Lock:
         """Return a context manager that waits until this candidate leads, and resigns at its end.
 
@@ -618,7 +615,7 @@ class Client:
         """
         return self._lock(name, encode_content(value), lease_seconds, wait_seconds)
 
-    def watch_leader(self, name: bytes | str) -> locking.LeaderWatch:
+    def watch_leader(self, name: AnyName) -> locking.LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""
         from fileserver.client.locks.election import Observer  # noqa: PLC0415 - it takes time, and few need it
         from fileserver.client.locks.lock import LeaderWatch  # noqa: PLC0415 - likewise
@@ -627,7 +624,7 @@ class Client:
         self._watches.add(watch)
         return watch
 
-    def _lock(self, name: bytes | str, value: bytes | None, lease: Seconds, wait: Seconds | None) -> locking.Lock:
+    def _lock(self, name: AnyName, value: bytes | None, lease: Seconds, wait: Seconds | None) -> locking.Lock:
         from fileserver.client.locks.contender import Contender, Terms  # noqa: PLC0415 - it takes time, and few need it
         from fileserver.client.locks.lock import Lock  # noqa: PLC0415 - likewise
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from io import BytesIO
 from typing import Final
 
-from fileserver.client.arguments import encode_prefix
+from fileserver.client.arguments import AnyName, encode_prefix
 from fileserver.client.results import FileInfo, described
 from fileserver.client.session import Download, Session, expect, run
 from fileserver.model import queries
@@ -20,7 +20,7 @@ from fileserver.protocol.reply_parser import End
 class _Files:
     """A dump for both clients. It raises NotAppliedError if its server fails: no other one has the same instant."""
 
-    def __init__(self, session: Session, prefix: bytes | str) -> None:
+    def __init__(self, session: Session, prefix: AnyName) -> None:
         self.version = 0
         """The cluster's latest version at that instant. A watch ``after`` it has all later changes."""
         self._session: Final = session

@@ -7,10 +7,12 @@ from datetime import timedelta
 from functools import partial
 from itertools import starmap
 from mmap import mmap
+from os import PathLike
 from typing import TYPE_CHECKING, Any, Final, TypeGuard, TypeVar, cast
 
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
+    AnyName,
     Content,
     Seconds,
     When,
@@ -24,6 +26,7 @@ from fileserver.client.arguments import (
     delete_command,
     encode_client,
     encode_name,
+    encode_nonempty_prefix,
     encode_prefix,
     increment_command,
     keep_command,
@@ -108,7 +111,7 @@ class Operations:
 
     async def read(
         self,
-        name: bytes | str,
+        name: AnyName,
         *,
         version: int | None = None,
         at: When | None = None,
@@ -127,7 +130,7 @@ class Operations:
 
     async def read_into(
         self,
-        name: bytes | str,
+        name: AnyName,
         file: Writable,
         *,
         version: int | None = None,
@@ -144,8 +147,10 @@ class Operations:
             found = await self._send_at(send, query, at)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
 
-    async def exists(self, name: bytes | str) -> bool:
+    async def exists(self, name: AnyName) -> bool:
         """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""
+        if await self._is_path_of_folder(name):
+            return True
         encoded = encode_name(name)
         if encoded.endswith(b"/") and await self.list(encoded, limit=1):
             return True
@@ -155,14 +160,14 @@ class Operations:
             return False
         return True
 
-    async def stat(self, name: bytes | str) -> File:
+    async def stat(self, name: AnyName) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
         file = expect(Metadata, await self.session.call(Stat(encode_name(name)))).file
         return File(file.version, file.size, file.deadline_us // MICROSECONDS)
 
     async def write(
         self,
-        name: bytes | str,
+        name: AnyName,
         content: Content | Readable,
         *,
         expires_in_seconds: Seconds | None = 0,
@@ -179,7 +184,7 @@ class Operations:
 
     async def cas(
         self,
-        name: bytes | str,
+        name: AnyName,
         version: int,
         content: Content | Readable,
         *,
@@ -191,14 +196,14 @@ class Operations:
         command = cas_command(name, version, _inline(content), expires_in_seconds, attributes, keep_expiry=keep_expiry)
         return await self._put(command, content)
 
-    async def increment(self, name: bytes | str, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
+    async def increment(self, name: AnyName, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
         """Add to a counter, and return the new number. The expiry applies only if this creates the file."""
         command = increment_command(name, by, expires_in_seconds)
         return expect(Counted, await self.session.call(Proposal((command,)))).number
 
     async def append(
         self,
-        name: bytes | str,
+        name: AnyName,
         content: Content | Readable,
         *,
         expires_in_seconds: Seconds | None = None,
@@ -206,43 +211,47 @@ class Operations:
         """Add to the end of a file, creating it if necessary, and return its version."""
         return await self._put(append_command(name, _inline(content), expires_in_seconds), content)
 
-    async def patch(self, name: bytes | str, offset: int, content: Content | Readable) -> int:
+    async def patch(self, name: AnyName, offset: int, content: Content | Readable) -> int:
         """Replace the bytes of a file from an offset on, and return its version. A gap is filled with zeros."""
         return await self._put(patch_command(name, offset, _inline(content)), content)
 
-    async def truncate(self, name: bytes | str, size: int) -> int:
+    async def truncate(self, name: AnyName, size: int) -> int:
         """Shorten a file, or extend it with zeros, and return its version."""
         return await self._change(truncate_command(name, size))
 
-    async def delete(self, name: bytes | str, version: int | None = None) -> None:
+    async def delete(self, name: AnyName, version: int | None = None, *, missing_ok: bool = False) -> None:
         """Delete a file; with ``version``, only if the file has it."""
-        await self.session.call(Proposal((delete_command(name, version),)))
+        try:
+            await self.session.call(Proposal((delete_command(name, version),)))
+        except NoSuchFileError:
+            if not missing_ok:
+                raise
 
-    async def touch(self, name: bytes | str, expires_in_seconds: Seconds, *, version: int | None = None) -> int:
+    async def touch(self, name: AnyName, expires_in_seconds: Seconds, *, version: int | None = None) -> int:
         """Set when a file expires, 0 for never, and return its version; with ``version``, only if the file has it."""
         return await self._change(touch_command(name, expires_in_seconds, version))
 
-    async def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> int:
+    async def set_attributes(self, name: AnyName, attributes: Mapping[str, str]) -> int:
         """Change some attributes of a file, and return its new version. Raises NoSuchFileError."""
         return await self._change(attributes_command(name, attributes))
 
-    async def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> int:
+    async def copy(self, name: AnyName, target: AnyName, *, attributes: Mapping[str, str] | None = None) -> int:
         """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError."""
         return await self._change(copy_command(name, target, attributes))
 
-    async def rename(self, name: bytes | str, target: bytes | str) -> int:
+    async def rename(self, name: AnyName, target: AnyName) -> int:
         """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError."""
         return await self._change(Rename(encode_name(name), encode_name(target)))
 
-    async def rename_all(self, prefix: bytes | str, target: bytes | str) -> int:
+    async def rename_all(self, prefix: AnyName, target: AnyName) -> int:
         """Replace a prefix in the names of up to 5,000 files at one instant, and return their number."""
-        return await self._change(RenameAll(encode_name(prefix), encode_name(target)))
+        return await self._change(RenameAll(encode_nonempty_prefix(prefix), encode_nonempty_prefix(target)))
 
-    async def delete_all(self, prefix: bytes | str) -> int:
+    async def delete_all(self, prefix: AnyName) -> int:
         """Delete up to 5,000 files with a prefix at one instant, and return their number."""
-        return await self._change(DeleteAll(encode_name(prefix)))
+        return await self._change(DeleteAll(encode_nonempty_prefix(prefix)))
 
-    async def info(self, name: bytes | str, *, at: When | None = None) -> FileInfo:
+    async def info(self, name: AnyName, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
         query = Info(encode_name(name))
         if at is None:
@@ -253,7 +262,7 @@ class Operations:
         return described(details.name, details.file)
 
     async def share(
-        self, name: bytes | str, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
+        self, name: AnyName, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
     ) -> str:
         """Return a link to a file that works without signing in."""
         from fileserver.client.access.links import make_link  # noqa: PLC0415 - it takes time, and few need it
@@ -264,10 +273,10 @@ class Operations:
 
     async def dir(
         self,
-        prefix: bytes | str = b"",
+        prefix: AnyName = b"",
         *,
         recursive: bool = False,
-        after: bytes | str = b"",
+        after: AnyName = b"",
         limit: int | None = None,
         at: When | None = None,
         skip_unknown: bool = False,
@@ -278,9 +287,9 @@ class Operations:
 
     async def list(
         self,
-        prefix: bytes | str = b"",
+        prefix: AnyName = b"",
         *,
-        after: bytes | str = b"",
+        after: AnyName = b"",
         limit: int | None = None,
         at: When | None = None,
         skip_unknown: bool = False,
@@ -293,7 +302,7 @@ class Operations:
 
     async def update(
         self,
-        name: bytes | str,
+        name: AnyName,
         function: Callable[[bytes], Content],
         *,
         create: bool = True,
@@ -308,7 +317,7 @@ class Operations:
         return await self._updater.update(encode_name(name), function, create=create, exptime=exptime)
 
     async def log(
-        self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None
+        self, prefix: AnyName = b"", *, since: int | None = None, until: int | None = None
     ) -> tuple[LoggedChange, ...]:
         """Return the changes of files whose names start with a prefix, oldest first."""
         pages = expect(
@@ -318,18 +327,18 @@ class Operations:
         return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
 
     async def keep(
-        self, prefix: bytes | str, *, days: float | timedelta | None = None, versions: int | None = None
+        self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
     ) -> None:
         """Make or replace the rule that keeps earlier versions of the files with a prefix."""
         await self.session.call(Proposal((keep_command(prefix, days, versions),)))
 
-    async def leave_out(self, prefix: bytes | str) -> None:
+    async def leave_out(self, prefix: AnyName) -> None:
         """Keep no new versions of the files with a prefix, although a rule covers them. Raises NoSuchFileError."""
         encoded = encode_prefix(prefix)
         rules = rule_set_in(await self.session.call(ListRules(encoded))).rules
         await self.session.call(Proposal((leave_out_command(encoded, rules),)))
 
-    async def stop_keeping(self, prefix: bytes | str) -> None:
+    async def stop_keeping(self, prefix: AnyName) -> None:
         """End the rule for a prefix. What it has kept stays within its limits. Raises NoSuchFileError."""
         try:
             await self.session.call(Proposal((SetRule(encode_prefix(prefix), int(RuleState.ENDED)),)))
@@ -337,21 +346,22 @@ class Operations:
             error.args = (f"there is no rule for the prefix {error.name!r}",)
             raise
 
-    async def rules(self, prefix: bytes | str = b"") -> tuple[Rule, ...]:
+    async def rules(self, prefix: AnyName = b"") -> tuple[Rule, ...]:
         """Return the rules that apply to any name with a prefix, including ended ones that still have versions."""
         return tuple(map(ruled, rule_set_in(await self.session.call(ListRules(encode_prefix(prefix)))).rules))
 
-    async def versions(self, name: bytes | str, *, limit: int | None = None) -> tuple[FileVersion, ...]:
+    async def versions(self, name: AnyName, *, limit: int | None = None) -> tuple[FileVersion, ...]:
         """Return the versions of a file that can be read, and its deletions, newest first. Raises NoSuchFileError."""
         query = ListVersions(encode_name(name), None if limit is None else check_count("limit", limit))
         return tuple(map(versioned, versions_in(await self.session.call(query))))
 
-    async def instant(self, name: bytes | str, at: When, *, skip_unknown: bool = False) -> Instant:
+    async def instant(self, name: AnyName, at: When, *, skip_unknown: bool = False) -> Instant:
         """Return the version and date that ``at`` stands for, for a file or a folder such as ``"photos/"``."""
-        encoded = encode_prefix(name)
+        is_path_of_file = isinstance(name, PathLike) and not await self._is_path_of_folder(name)
+        encoded = encode_name(name) if is_path_of_file else encode_prefix(name)
         return await find_instant(self.session, encoded, at, is_prefix=is_folder_name(encoded), partly=skip_unknown)
 
-    async def revert(self, name: bytes | str, version: int) -> int:
+    async def revert(self, name: AnyName, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version."""
         from fileserver.client.reverting import log_permanent, revert_version  # noqa: PLC0415 - few programs need it
 
@@ -365,15 +375,15 @@ class Operations:
             log_permanent([encoded])
         return reverted.version
 
-    async def purge(self, name: bytes | str, version: int | None = None) -> int:
+    async def purge(self, name: AnyName, version: int | None = None) -> int:
         """Remove a file's earlier versions and deletions for good, or one of them, and return their number."""
         return await self._purge(Purge(encode_name(name), ANY_VERSION if version is None else check_version(version)))
 
-    async def purge_all(self, prefix: bytes | str) -> int:
+    async def purge_all(self, prefix: AnyName) -> int:
         """Remove the earlier versions of all files with a prefix for good, and return how many a rule had kept."""
-        return await self._purge(Purge(encode_name(prefix), is_prefix=True))
+        return await self._purge(Purge(encode_nonempty_prefix(prefix), is_prefix=True))
 
-    async def leader(self, name: bytes | str) -> Leader | None:
+    async def leader(self, name: AnyName) -> Leader | None:
         """Return who leads in the `election` of this name; None if nobody does."""
         from fileserver.client.locks.election import read_leader  # noqa: PLC0415 - it takes time, and few need it
 
@@ -399,10 +409,17 @@ class Operations:
         """Tell a server the digest of most servers. If its own is another one, it stops."""
         await self.session.call(Compare(encode_client(checkpoint), digest.encode()))
 
+    async def _is_path_of_folder(self, name: AnyName) -> bool:
+        """Return whether a PurePosixPath, which has no trailing slash to tell, names an existing folder."""
+        if not isinstance(name, PathLike):
+            return False
+        folder = encode_prefix(name)
+        return not folder or bool(await self.list(folder, limit=1))
+
     async def _list(
-        self, query: ListFiles, after: bytes | str, limit: int | None, at: When | None, skips_unknown: bool
+        self, query: ListFiles, after: AnyName, limit: int | None, at: When | None, skips_unknown: bool
     ) -> Sequence[tuple[bytes, files.File]]:
-        start = encode_prefix(after)
+        start = encode_name(after) if after else b""
         if limit is not None:
             limit = check_count("limit", limit)
         asked = limit
@@ -462,7 +479,7 @@ def _inline(content: Content | Readable) -> Content:
     return b"" if _is_file(content) else cast("Content", content)
 
 
-def _read_query(name: bytes | str, version: int | None, offset: int, length: int | None) -> Read | ReadRange:
+def _read_query(name: AnyName, version: int | None, offset: int, length: int | None) -> Read | ReadRange:
     encoded = encode_name(name)
     if version is not None:
         version = check_version(version)
@@ -475,7 +492,7 @@ def _read_query(name: bytes | str, version: int | None, offset: int, length: int
 class Scan:
     """Lists files page by page. It holds no connection in between, so it needn't be closed."""
 
-    def __init__(self, client: Operations, prefix: bytes | str) -> None:
+    def __init__(self, client: Operations, prefix: AnyName) -> None:
         from fileserver.client.streaming.single_reader import SingleReader  # noqa: PLC0415 - few programs need it
 
         self._client: Final = client

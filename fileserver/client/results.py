@@ -47,6 +47,11 @@ class File:
     content: bytes = b""
     """Empty in the results of `stat` and `read_into`."""
 
+    @property
+    def text(self) -> str:
+        """The content, decoded as UTF-8. Raises UnicodeDecodeError."""
+        return self.content.decode()
+
 
 @frozen
 class ListedFile(_Named):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from fileserver.client.arguments import (
+    AnyName,
     Content,
     Seconds,
     append_command,
@@ -14,6 +15,7 @@ from fileserver.client.arguments import (
     copy_command,
     delete_command,
     encode_name,
+    encode_nonempty_prefix,
     increment_command,
     patch_command,
     touch_command,
@@ -67,21 +69,21 @@ class _Changes:
             await raise_if_unsupported(self._session, commands, refusal)
             raise
 
-    def check(self, name: bytes | str, version: int) -> None:
+    def check(self, name: AnyName, version: int) -> None:
         """Require that a file has this version; 0 means that it doesn't exist."""
         self._add(Check(encode_name(name), check_version(version)))
 
-    def check_identity(self, name: bytes | str, identity: int) -> None:
+    def check_identity(self, name: AnyName, identity: int) -> None:
         """Require that a name has the file with this `FileInfo.identity`; or else raise VersionError."""
         self._add(CheckIdentity(encode_name(name), check_version(identity)))
 
-    def check_prefix(self, prefix: bytes | str, *, has_files: bool) -> None:
+    def check_prefix(self, prefix: AnyName, *, has_files: bool) -> None:
         """Require that some file has a prefix, or that none has; or else raise NoSuchFileError or VersionError."""
-        self._add(CheckPrefix(encode_name(prefix), bool(has_files)))
+        self._add(CheckPrefix(encode_nonempty_prefix(prefix), bool(has_files)))
 
     def write(
         self,
-        name: bytes | str,
+        name: AnyName,
         content: Content,
         *,
         expires_in_seconds: Seconds | None = 0,
@@ -93,7 +95,7 @@ class _Changes:
 
     def cas(
         self,
-        name: bytes | str,
+        name: AnyName,
         version: int,
         content: Content,
         *,
@@ -104,53 +106,53 @@ class _Changes:
         """Replace a file, and require that it has this version; 0 means that it doesn't exist."""
         self._add(cas_command(name, version, content, expires_in_seconds, attributes, keep_expiry=keep_expiry))
 
-    def increment(self, name: bytes | str, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> None:
+    def increment(self, name: AnyName, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> None:
         """Add to a counter. The expiry applies only if this creates the file."""
         self._add(increment_command(name, by, expires_in_seconds))
 
-    def append(self, name: bytes | str, content: Content, *, expires_in_seconds: Seconds | None = None) -> None:
+    def append(self, name: AnyName, content: Content, *, expires_in_seconds: Seconds | None = None) -> None:
         """Add to the end of a file. Without ``expires_in_seconds`` its expiry stays the same."""
         self._add(append_command(name, content, expires_in_seconds))
 
-    def patch(self, name: bytes | str, offset: int, content: Content) -> None:
+    def patch(self, name: AnyName, offset: int, content: Content) -> None:
         """Replace the bytes of a file from an offset on, and require that it exists. A gap is filled with zeros."""
         self._add(patch_command(name, offset, content))
 
-    def truncate(self, name: bytes | str, size: int) -> None:
+    def truncate(self, name: AnyName, size: int) -> None:
         """Shorten a file or extend it with zeros, and require that it exists."""
         self._add(truncate_command(name, size))
 
-    def delete(self, name: bytes | str, version: int | None = None) -> None:
+    def delete(self, name: AnyName, version: int | None = None) -> None:
         """Delete a file, and require that it exists; with ``version``, that it has this one."""
         self._add(delete_command(name, version))
 
-    def touch(self, name: bytes | str, expires_in_seconds: Seconds, *, version: int | None = None) -> None:
+    def touch(self, name: AnyName, expires_in_seconds: Seconds, *, version: int | None = None) -> None:
         """Set when a file expires, 0 for never, and require that it exists; with ``version``, that it has this one."""
         self._add(touch_command(name, expires_in_seconds, version))
 
-    def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> None:
+    def set_attributes(self, name: AnyName, attributes: Mapping[str, str]) -> None:
         """Change some attributes of a file, and require that it exists. An empty value removes its key."""
         self._add(attributes_command(name, attributes))
 
-    def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> None:
+    def copy(self, name: AnyName, target: AnyName, *, attributes: Mapping[str, str] | None = None) -> None:
         """Copy a file, and require that it exists."""
         self._add(copy_command(name, target, attributes))
 
-    def rename(self, name: bytes | str, target: bytes | str) -> None:
+    def rename(self, name: AnyName, target: AnyName) -> None:
         """Rename a file, and require that it exists."""
         self._add(Rename(encode_name(name), encode_name(target)))
 
-    def revert(self, name: bytes | str, version: int) -> None:
+    def revert(self, name: AnyName, version: int) -> None:
         """Bring back a version of a file, and require that it is kept or current."""
         self._add(Revert(encode_name(name), check_version(version)))
 
-    def rename_all(self, prefix: bytes | str, target: bytes | str) -> None:
+    def rename_all(self, prefix: AnyName, target: AnyName) -> None:
         """Replace a prefix in the names of all files that have it."""
-        self._add(RenameAll(encode_name(prefix), encode_name(target)))
+        self._add(RenameAll(encode_nonempty_prefix(prefix), encode_nonempty_prefix(target)))
 
-    def delete_all(self, prefix: bytes | str) -> None:
+    def delete_all(self, prefix: AnyName) -> None:
         """Delete all files with a prefix."""
-        self._add(DeleteAll(encode_name(prefix)))
+        self._add(DeleteAll(encode_nonempty_prefix(prefix)))
 
 
 class Transaction(_Changes):

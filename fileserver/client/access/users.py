@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 import attrs
 
 from fileserver.client.access.chosen_secrets import check_secret
-from fileserver.client.arguments import encode_client, encode_prefix, whole_number
+from fileserver.client.arguments import AnyName, encode_client, encode_prefix, whole_number
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
@@ -23,7 +23,7 @@ from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKe
 from fileserver.model.queries import ListQuotas, ListRules, ListUsers
 from fileserver.model.users import BACKUP, BACKUP_KEYS, LEVELS, REQUESTS, TOKEN, hash_token
 
-Prefixes = Iterable[bytes | str]
+Prefixes = Iterable[AnyName]
 _TOKEN_BYTES = 24
 """Too many to guess, even with the hash."""
 _KEY_BYTES = 20
@@ -173,7 +173,7 @@ class AsyncUsers:
         quotas = expect(answers.Quotas, await self._session.call(ListQuotas())).quotas
         return [Quota(each.prefix, each.bytes_max, each.files_max, each.used_bytes, each.used_files) for each in quotas]
 
-    async def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
+    async def set_quota(self, prefix: AnyName, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
         limits = whole_number("bytes_max", bytes_max), whole_number("files_max", files_max)
         await self._session.call(Proposal((SetQuota(encode_prefix(prefix), *limits),)))
@@ -272,7 +272,7 @@ class Users:
         """Return all quotas."""
         return run(self._core.quotas())
 
-    def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
+    def set_quota(self, prefix: AnyName, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
         run(self._core.set_quota(prefix, bytes_max=bytes_max, files_max=files_max))
 

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Awaitable
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.client.arguments import Seconds, check_wait, encode_name, whole_seconds
+from fileserver.client.arguments import AnyName, Seconds, check_wait, encode_name, whole_seconds
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import (
@@ -73,7 +73,7 @@ class Terms(NamedTuple):
     wait_seconds: float = math.inf
 
     @classmethod
-    def checked(cls, name: bytes | str, content: bytes | None, lease: Seconds, wait: Seconds | None) -> Terms:
+    def checked(cls, name: AnyName, content: bytes | None, lease: Seconds, wait: Seconds | None) -> Terms:
         """Check the arguments of a lock or an election."""
         if (lease_seconds := whole_seconds("lease_seconds", lease)) < 1:
             raise ValueError(f"lease_seconds must be 1 or more, not {lease}")

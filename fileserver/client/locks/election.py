@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.arguments import encode_name
+from fileserver.client.arguments import AnyName, encode_name
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, NotAppliedError
@@ -51,7 +51,7 @@ class Observer:
     A watch also reports files with longer names, which may be large. So it has no content, and values are read.
     """
 
-    def __init__(self, session: Session, name: bytes | str) -> None:
+    def __init__(self, session: Session, name: AnyName) -> None:
         self.leader: Leader | None = None
         """The leader that was reported last."""
         self.driver: Final = session.driver

@@ -10,13 +10,14 @@ import os
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, closing
 from functools import partial
+from pathlib import Path, PurePosixPath
 from typing import Final
 
 import anyio
 import anyio.to_thread
 from anyio.from_thread import start_blocking_portal
 
-from fileserver.client.arguments import AnyPath, When
+from fileserver.client.arguments import AnyName, AnyPath, When, encode_path
 from fileserver.client.errors import IncompleteError
 from fileserver.client.options import ClientOptions
 from fileserver.client.results import Summary
@@ -47,7 +48,7 @@ class Job:
         self._summary: Final = Summary()
         self._paths_of: Callable[[bytes], tuple[bytes, bytes]] = lambda path: (path, path)
 
-    async def put(self, local: AnyPath, path: bytes | str | None) -> Summary:
+    async def put(self, local: AnyPath, path: AnyName | None) -> Summary:
         """Upload a file or directory."""
         source = _local(local)
         target = None if path is None else _remote(path)
@@ -59,7 +60,7 @@ class Job:
                 await Put(transfer).run()
         return self._result()
 
-    async def get(self, path: bytes | str, local: AnyPath | None, at: When | None = None) -> Summary:
+    async def get(self, path: AnyName, local: AnyPath | None, at: When | None = None) -> Summary:
         """Download a file or folder."""
         source = _remote(path)
         target = None if local is None else _local(local)
@@ -112,7 +113,10 @@ def _local(path: AnyPath) -> bytes:
     return encoded
 
 
-def _remote(path: bytes | str) -> bytes:
+def _remote(path: AnyName) -> bytes:
+    # A concrete Path is local, so the caller has probably swapped the source and the target.
+    if isinstance(path, PurePosixPath) and not isinstance(path, Path):
+        return encode_path(path)
     if not isinstance(path, bytes | str):
         raise TypeError(f"a path in the cluster must be str or bytes, not {type(path).__name__}")
     return path.encode(errors="surrogateescape") if isinstance(path, str) else path

@@ -11,7 +11,7 @@ from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, Va
 from copy import copy
 from typing import Any, Final, TypeVar, overload
 
-from fileserver.client.arguments import Seconds, check_version, check_wait
+from fileserver.client.arguments import AnyName, Seconds, check_version, check_wait
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, DeniedError
@@ -36,7 +36,7 @@ class Mirroring:
     """Keeps a snapshot of the files with one prefix up to date."""
 
     def __init__(
-        self, session: Session, prefix: bytes | str, on_update: Callable[[Snapshot], None] = lambda _: None
+        self, session: Session, prefix: AnyName, on_update: Callable[[Snapshot], None] = lambda _: None
     ) -> None:
         """``on_update`` gets each new snapshot before it replaces `snapshot`."""
         self.snapshot = NO_FILES
@@ -194,7 +194,7 @@ class _MirrorBase(Mapping[str, bytes]):
 
     __slots__ = ("__weakref__", "_core", "_files", "_snapshot")
 
-    def __init__(self, session: Session, prefix: bytes | str) -> None:
+    def __init__(self, session: Session, prefix: AnyName) -> None:
         self._core: Final = Mirroring(session, prefix, self._show)
         self._snapshot: Snapshot | None = None
         self._files: Any = {}
@@ -210,7 +210,7 @@ class _MirrorBase(Mapping[str, bytes]):
         self._snapshot = self._files = snapshot
         self._files = snapshot.bring_up_to_date(files, self._core.snapshot)
 
-    def __getitem__(self, name: str | bytes) -> bytes:
+    def __getitem__(self, name: AnyName) -> bytes:
         try:
             return self._files[name]  # type: ignore[no-any-return]
         except KeyError:
@@ -218,9 +218,9 @@ class _MirrorBase(Mapping[str, bytes]):
         return self.snapshot()[name]
 
     @overload
-    def get(self, name: str | bytes, /) -> bytes | None: ...
+    def get(self, name: AnyName, /) -> bytes | None: ...
     @overload
-    def get(self, name: str | bytes, /, default: T) -> bytes | T: ...
+    def get(self, name: AnyName, /, default: T) -> bytes | T: ...
     def get(self, name: Any, /, default: Any = None) -> Any:
         """Return the content of a file, or ``default`` if there is no such file."""
         if type(name) is str and self._files:
@@ -278,7 +278,7 @@ class Mirror(_MirrorBase):
 
     __slots__ = ()
 
-    def __init__(self, session: Session, prefix: bytes | str) -> None:
+    def __init__(self, session: Session, prefix: AnyName) -> None:
         """Load the files. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         super().__init__(session, prefix)
         run(self._core.start())

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from math import isqrt
+from os import PathLike
 from typing import Any, Final
 
+from fileserver.client.arguments import AnyName, name_of
 from fileserver.client.results import Change
 from fileserver.model.names import stored_name
 
@@ -21,6 +23,8 @@ def is_escaped(name: str) -> bool:
 
 def _escaped(name: Any) -> Any:
     """Return a name with its white space escaped. A mapping can be asked for any key."""
+    if isinstance(name, PathLike):
+        return name_of(name)
     if not isinstance(name, str) or is_escaped(name):
         return name
     try:
@@ -32,7 +36,7 @@ def _escaped(name: Any) -> Any:
 class Snapshot(Mapping[str, bytes]):
     """The content of files by their full names, in order. It never changes.
 
-    A name can also be looked up as bytes, and with its white space unescaped.
+    A name can also be looked up as bytes, as a PurePosixPath, and with its white space unescaped.
     """
 
     __slots__ = ("_count", "_recent", "_shared", "version")
@@ -48,8 +52,8 @@ class Snapshot(Mapping[str, bytes]):
     def __repr__(self) -> str:
         return f"<Snapshot of {len(self)} files at version {self.version}>"
 
-    def __getitem__(self, name: str | bytes) -> bytes:
-        text = name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
+    def __getitem__(self, name: AnyName) -> bytes:
+        text: Any = name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
         content = self._recent[text] if text in self._recent else self._shared.get(text)
         if content is None:
             if (stored := _escaped(text)) != text:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from fileserver.client.arguments import Seconds, check_version, check_wait, encode_prefix
+from fileserver.client.arguments import AnyName, Seconds, check_version, check_wait, encode_prefix
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import run
@@ -44,7 +44,7 @@ class Watcher:
     def __init__(
         self,
         session: Session,
-        prefix: bytes | str,
+        prefix: AnyName,
         after: int | None,
         *,
         confirm_seconds: float = math.inf,

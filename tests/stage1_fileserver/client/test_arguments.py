@@ -42,7 +42,7 @@ def test_a_client_needs_a_server(servers) -> None:
 @pytest.mark.parametrize(
     ("servers", "why"),
     [
-        ("localhost", "'localhost' is not host:port"),
+        ("8080", "'8080' is not host:port"),
         (["127.0.0.1:8080", "x:y"], "'x:y' needs a port"),
         ("http://127.0.0.1:8080/", "leave out what is before and after it"),
     ],
