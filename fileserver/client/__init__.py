@@ -47,6 +47,7 @@ from raftnode.network.tls.files import TlsFiles
 if TYPE_CHECKING:
     from fileserver.client.async_client import AsyncClient
     from fileserver.client.dump import AsyncDump, Dump
+    from fileserver.client.locks.announcement import Announcement, AsyncAnnouncement
     from fileserver.client.locks.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
     from fileserver.client.locks.lock import HeldLock, LeaderWatch, Lock
     from fileserver.client.watches.mirror import AsyncMirror, Mirror
@@ -60,6 +61,7 @@ else:  # Loading these takes time, and a short program needs none of them.
         "watches.watch",
         "watches.mirror",
         "locks.lock",
+        "locks.announcement",
         "locks.async_lock",
         "async_client",
     )
@@ -67,6 +69,8 @@ else:  # Loading these takes time, and a short program needs none of them.
 __all__ = [
     "DEFAULT_TIMEOUT_SECONDS",
     "Address",
+    "Announcement",
+    "AsyncAnnouncement",
     "AsyncClient",
     "AsyncDump",
     "AsyncHeldLock",

@@ -7,9 +7,9 @@ async with AsyncClient(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from fileserver.client.arguments import (
     AnyName,
@@ -24,9 +24,12 @@ from fileserver.client.arguments import (
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import AsyncDump
-from fileserver.client.locks.async_lock import AsyncLeaderWatch, AsyncLock, AsyncLocks
+from fileserver.client.locks.announcement import AsyncAnnouncement
+from fileserver.client.locks.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock, AsyncLocks
+from fileserver.client.locks.campaign import Campaign
 from fileserver.client.locks.contender import Contender, Terms, Waiters
 from fileserver.client.locks.election import Observer
+from fileserver.client.locks.fence import Fence
 from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, ClientOptions
 from fileserver.client.results import ListedFile, Summary
@@ -38,6 +41,8 @@ from fileserver.client.watches.watch import AsyncWatch, Watcher
 if TYPE_CHECKING:
     from fileserver.client.access.users import AsyncUsers
     from fileserver.client.drivers.encryption import Tls
+
+T = TypeVar("T")
 
 
 class AsyncClient(Operations):
@@ -63,6 +68,7 @@ class AsyncClient(Operations):
         self._waiters: Waiters = {}
         self._locks = AsyncLocks(self.session.driver)
         self._watches = Dependents[AsyncFollowing]()
+        self._campaigns = Dependents[Campaign]()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -75,8 +81,10 @@ class AsyncClient(Operations):
         return partial(type(self), **self._current_options()._asdict()), ()
 
     async def close(self) -> None:
-        """End this event loop's watches and locks, and close all idle connections. A later request opens a new one."""
+        """End this event loop's watches, locks and campaigns, and close idle connections. Later requests reconnect."""
         try:
+            for campaign in self._campaigns.members():
+                campaign.close()
             for watch in self._watches.members():
                 if watch.is_at_home:
                     await watch.close()
@@ -142,9 +150,11 @@ class AsyncClient(Operations):
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
         return await methods.await_in_thread(job.get, path, local, at)
 
-    def transaction(self) -> AsyncTransaction:
+    def transaction(self, *, lock: AsyncHeldLock | None = None) -> AsyncTransaction:
         """Collect changes in ``async with``, as `Client.transaction` does. Collecting them needs no ``await``."""
-        return AsyncTransaction(self.session)
+        if lock is None:
+            return AsyncTransaction(self.session)
+        return AsyncTransaction(self.session, Fence(self.session, lock))
 
     def watch(self, prefix: AnyName = b"", *, after: int | None = None, with_content: bool = True) -> AsyncWatch:
         """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
@@ -167,6 +177,24 @@ class AsyncClient(Operations):
         """Lead in ``async with``, as `Client.election` does. Losing the lead is like losing a `lock`."""
         terms = Terms.checked(name, encode_content(value), lease_seconds, wait_seconds)
         return AsyncLock(partial(Contender, self.session, terms, self._waiters), self._locks)
+
+    async def campaign(
+        self,
+        name: AnyName,
+        value: Content,
+        function: Callable[[AsyncHeldLock], Awaitable[T]],
+        *,
+        lease_seconds: Seconds = 10,
+    ) -> T:
+        """Await ``function(term)`` whenever this client leads, like `Client.campaign`. A lost term cancels it."""
+        terms = Terms.checked(name, encode_content(value), lease_seconds, None)
+        campaign = Campaign(self.session, terms, self._waiters)
+        self._campaigns.add(campaign)
+        return await campaign.run_async(AsyncLock(campaign.new_contender, self._locks), function)
+
+    def announce(self, name: AnyName, content: Content, *, lease_seconds: Seconds = 10) -> AsyncAnnouncement:
+        """Keep a file in existence during ``async with``, like `Client.announce`."""
+        return AsyncAnnouncement(self.session, Terms.checked(name, encode_content(content), lease_seconds, None))
 
     def watch_leader(self, name: AnyName) -> AsyncLeaderWatch:
         """Follow an election as `Client.watch_leader` does. Begin with ``async with``, and use ``async for``."""

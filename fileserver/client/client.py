@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
@@ -48,13 +48,17 @@ if TYPE_CHECKING:
     import fileserver.client.dump as dumping
     from fileserver.client.access.users import Users
     from fileserver.client.drivers.encryption import Tls
+    from fileserver.client.locks import announcement as announcing
     from fileserver.client.locks import lock as locking
+    from fileserver.client.locks.campaign import Campaign
     from fileserver.client.locks.contender import Waiters
     from fileserver.client.watches import mirror as mirroring
     from fileserver.client.watches import watch as watching
     from fileserver.client.watches.following import Following
 else:  # The package loads their public types on demand, so `typing.get_type_hints` finds these.
-    dumping = locking = mirroring = watching = sys.modules[__package__]
+    announcing = dumping = locking = mirroring = watching = sys.modules[__package__]
+
+T = TypeVar("T")
 
 
 # The methods are spelled out, because editors can't follow a decorator that turns async methods into blocking ones.
@@ -95,6 +99,7 @@ class Client:
         self._core = Operations(self.session)
         self._waiters: Waiters = {}
         self._watches: Dependents[Following] = Dependents()
+        self._campaigns: Dependents[Campaign] = Dependents()
 
     def __enter__(self) -> Client:
         return self
@@ -107,10 +112,12 @@ class Client:
         return partial(type(self), **self._current_options()._asdict()), ()
 
     def close(self) -> None:
-        """End the watches, and close all idle connections. A later request opens a new one.
+        """End the watches and campaigns, and close all idle connections. A later request opens a new one.
 
         Locks are held until their blocks end, because a thread can't be cancelled. Mirrors have their own ``close``.
         """
+        for campaign in self._campaigns.members():
+            campaign.close()
         for watch in self._watches.members():
             watch.close()
         run(self._core.close())
@@ -556,14 +563,21 @@ class Client:
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
         return methods.run_in_thread(job.get, path, local, at)
 
-    def transaction(self) -> Transaction:
+    def transaction(self, *, lock: locking.HeldLock | None = None) -> Transaction:
         """Return a context manager that collects changes, and makes all of them at one instant at the end.
 
+        With ``lock``, a held lock or an election's term, the transaction commits only while that is still held.
+
         Raises:
+            LockLostError: the lock was lost or released, so nothing was changed.
             VersionError: a file had another version, so nothing was changed. Its ``name`` says which.
             NoSuchFileError: a file was missing, so nothing was changed.
         """
-        return Transaction(self.session)
+        if lock is None:
+            return Transaction(self.session)
+        from fileserver.client.locks.fence import Fence  # noqa: PLC0415 - it takes time, and few need it
+
+        return Transaction(self.session, Fence(self.session, lock))
 
     def watch(self, prefix: AnyName = b"", *, after: int | None = None, with_content: bool = True) -> watching.Watch:
         """Return an iterator over the changes of files whose names start with a prefix: none missing, none repeated.
@@ -614,6 +628,41 @@ class Client:
         and `watch_leader`.
         """
         return self._lock(name, encode_content(value), lease_seconds, wait_seconds)
+
+    def campaign(
+        self,
+        name: AnyName,
+        value: Content,
+        function: Callable[[locking.HeldLock], T],
+        *,
+        lease_seconds: Seconds = 10,
+    ) -> T:
+        """Call ``function(term)`` whenever this client leads the `election`, and return its result.
+
+        Campaign again if the term is lost before the function returns, or if the function raises LockLostError,
+        NotAppliedError or OutcomeUnknownError. Any other exception ends the term and propagates.
+
+        Raises:
+            ClientError: the client was closed, or the cluster refuses the election.
+        """
+        from fileserver.client.locks.campaign import Campaign  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.locks.contender import Terms  # noqa: PLC0415 - likewise
+
+        terms = Terms.checked(name, encode_content(value), lease_seconds, None)
+        campaign = Campaign(self.session, terms, self._waiters)
+        self._campaigns.add(campaign)
+        return campaign.run_blocking(function)
+
+    def announce(self, name: AnyName, content: Content, *, lease_seconds: Seconds = 10) -> announcing.Announcement:
+        """Return a context manager that keeps a file in existence during its block, for service discovery.
+
+        The file replaces any other of that name. It expires within ``lease_seconds`` if this process dies, and comes
+        back after an outage or a deletion. A file that somebody else writes over it is left alone.
+        """
+        from fileserver.client.locks.announcement import Announcement  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.locks.contender import Terms  # noqa: PLC0415 - likewise
+
+        return Announcement(self.session, Terms.checked(name, encode_content(content), lease_seconds, None))
 
     def watch_leader(self, name: AnyName) -> locking.LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""

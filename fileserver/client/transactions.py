@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from fileserver.client.arguments import (
     AnyName,
@@ -38,14 +39,18 @@ from fileserver.model.commands import (
     TransactionCommand,
 )
 
+if TYPE_CHECKING:
+    from fileserver.client.locks.fence import Fence
+
 
 class _Changes:
     """The changes of a transaction."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, fence: Fence | None = None) -> None:
         self.version = 0
         """The version of the last change, once all have been made. The others have the versions before it."""
         self._session = session
+        self._fence = fence
         self._commands: list[TransactionCommand] | None = None
         """None outside of the block."""
 
@@ -61,13 +66,22 @@ class _Changes:
 
     async def _end(self, error: BaseException | None) -> None:
         commands, self._commands = self._commands, None
-        if not commands or error is not None:
+        if error is not None:
+            return
+        if not commands:
+            if self._fence is not None:
+                await self._fence.commit(())
             return
         try:
-            self.version = expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
+            self.version = await self._commit(commands)
         except BadRequestError as refusal:
             await raise_if_unsupported(self._session, commands, refusal)
             raise
+
+    async def _commit(self, commands: list[TransactionCommand]) -> int:
+        if self._fence is not None:
+            return await self._fence.commit(commands)
+        return expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
 
     def check(self, name: AnyName, version: int) -> None:
         """Require that a file has this version; 0 means that it doesn't exist."""

@@ -52,6 +52,11 @@ class Holding:
         if not self.seconds_left:
             raise LockLostError(f"the lock {self.lock_file.name.decode()} was lost: {self._why_lost}")
 
+    @property
+    def cluster_id(self) -> str | None:
+        """The cluster in which the lock is renewed; None if no server has told."""
+        return self._session.servers.cluster_id
+
     async def keep(self, on_attempt: Callable[[], None] = lambda: None) -> None:
         """Renew the lock until it is lost or `stop` is called. ``on_attempt`` is called after each attempt."""
         lock_file = self.lock_file

@@ -1,0 +1,167 @@
+"""Keeps a file in existence for as long as its process lives.
+
+The file has a lease like a lock, but the newest announcer takes the name at once: a restarted service shouldn't wait
+for its crashed predecessor. From then on, an announcer changes only its own file, or creates a missing one. So two
+that overlap never fight over the name.
+
+A random attribute identifies the owner. The content can't, because a successor's may be equal. Nor can the version,
+which is unknown after a lost reply and differs in a promoted standby.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from typing import Final
+
+from fileserver.client.core.call import Call
+from fileserver.client.core.driver import Task
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.session import Session
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.forks import Origin
+from fileserver.client.locks.contender import REPLY_SECONDS, Terms
+from fileserver.client.locks.lock_file import RENEWALS
+from fileserver.model.answers import Details
+from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch, Write
+from fileserver.model.files import File
+from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.queries import Info
+from fileserver.protocol.requests import Request
+
+_logger: Final = logging.getLogger("fileserver.client")
+_OWNER_KEY: Final = "quintet-announcer"
+_ATTEMPTS: Final = 3
+"""How many renewals can time out within one lease."""
+_RETRY_SECONDS: Final = 0.2
+
+
+class Announcer:
+    """One announcement, from `start` to `stop`."""
+
+    def __init__(self, session: Session, terms: Terms) -> None:
+        self._session: Final = session
+        self._driver: Final = session.driver
+        self._name: Final = terms.name
+        self._content: Final = terms.content or b""
+        self._seconds: Final = terms.lease_seconds
+        self._owner: Final = (_OWNER_KEY, self._driver.random_bytes(8).hex())
+        self._attributes: Final = (self._owner, LOCK_MARK)  # The mark keeps reverts from resurrecting the file.
+        self._origin: Final = Origin()
+        self._home: Final = self._driver.home()
+        self._version = 0
+        """The version to renew; 0 if the file has to be looked up first."""
+        self._breaks = session.servers.breaks
+        """The value of `Servers.breaks` for which the last version seen is valid."""
+        self._renew_at = 0.0
+        self._problem = ""
+        self._task: Task | None = None
+        self._is_stopped = False
+        self._woken: Final = self._driver.event()
+        self._has_ended: Final = self._driver.event()
+
+    async def start(self) -> None:
+        """Create or replace the file, and renew it in the background. Raises ClientError."""
+        write = Write(self._name, self._content, self._seconds, self._attributes)
+        try:
+            self._schedule_renewal()
+            self._version = expect(int, await self._session.call(Proposal((write,))))
+            if self._driver.lease_time() >= self._renew_at:  # After a slow reply, the file may have expired already.
+                await self._refresh()
+            self._task = self._driver.spawn(self._keep, f"announcement {self._name.decode()}")
+        except (BadRequestError, NotAppliedError):
+            raise  # Nothing was written.
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        """Stop renewing and delete the file, even in a cancelled task. During an outage, leave the file to expire."""
+        if self._origin.is_inherited:  # The file stands for the parent.
+            return
+        self._is_stopped = True
+        with self._driver.shield():
+            if self._task is not None and self._home == self._driver.home():
+                await self._end_task(self._task)
+            with suppress(ClientError):
+                file = await self._look_up()
+                if file is not None and self._owns(file):
+                    await self._send(Proposal((Delete(self._name, file.version),)))
+
+    async def _end_task(self, task: Task) -> None:
+        """Wait for the request in flight, which could otherwise recreate the file after its deletion."""
+        self._woken.set()
+        try:
+            await self._has_ended.wait(REPLY_SECONDS)
+        finally:
+            task.cancel()
+        await task.join()
+
+    async def _keep(self) -> None:
+        try:
+            while not self._is_stopped:
+                await self._woken.wait(self._renew_at - self._driver.lease_time())
+                if not self._is_stopped:
+                    await self._refresh()
+        finally:
+            self._has_ended.set()
+
+    def _schedule_renewal(self) -> None:
+        self._renew_at = self._driver.lease_time() + self._seconds / RENEWALS
+
+    async def _refresh(self) -> None:
+        """Renew or restore the file, and schedule the next attempt."""
+        self._schedule_renewal()
+        try:
+            if not await self._renew():
+                await self._restore()
+        except BadRequestError as refusal:  # An admin may yet restore the permission or raise the quota.
+            self._report(str(refusal))
+        except ClientError as error:
+            self._report(str(error))
+            self._renew_at = self._driver.lease_time() + _RETRY_SECONDS
+
+    async def _renew(self) -> bool:
+        """Extend the lease. Return False if the file is no longer as it was written."""
+        if not self._version or self._breaks != self._session.servers.breaks:
+            return False
+        commands = Check(self._name, self._version), Touch(self._name, self._seconds)
+        try:
+            await self._send(Proposal(commands, is_transaction=True), self._seconds / _ATTEMPTS)
+        except (NoSuchFileError, VersionError):
+            return False
+        self._problem = ""
+        return True
+
+    async def _restore(self) -> None:
+        """Write the file again, unless somebody else's has replaced it."""
+        self._version = 0
+        file = await self._look_up()
+        if self._is_stopped:
+            return
+        if file is not None and not self._owns(file):
+            self._report("another writer has replaced the file; waiting until that one is gone")
+            return
+        if_version = 0 if file is None else file.version
+        cas = Cas(self._name, self._content, if_version, self._seconds, self._attributes)
+        self._version = expect(int, await self._send(Proposal((cas,))))
+
+    def _owns(self, file: File) -> bool:
+        return self._owner in file.attributes
+
+    async def _look_up(self) -> File | None:
+        self._breaks = self._session.servers.breaks
+        try:
+            return expect(Details, await self._send(Info(self._name))).file
+        except NoSuchFileError:
+            return None
+
+    async def _send(self, request: Request, timeout_seconds: float = REPLY_SECONDS) -> Reply:
+        call = Call(request, is_urgent=True)
+        call.breaks = self._breaks
+        return await self._session.perform(call, timeout_seconds)
+
+    def _report(self, problem: str) -> None:
+        if problem != self._problem:
+            _logger.warning("can't renew the announcement %s: %s", self._name.decode(), problem)
+        self._problem = problem
