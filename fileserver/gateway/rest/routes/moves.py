@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from http import HTTPStatus
+from urllib.parse import quote
 
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Request, Response
@@ -14,6 +15,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.host.process.programs import as_typed
 from fileserver.model.commands import ANY_VERSION, Check, Copy, Proposal, Rename
 from fileserver.model.files import Name
+from fileserver.model.names import path_of
 
 
 async def move(request: Request, upstream: Upstream) -> Response:
@@ -45,6 +47,9 @@ def _names(request: Request) -> tuple[Name, Name]:
     target = checked_name(path)
     if target == name:
         raise Problem(HTTPStatus.FORBIDDEN, "Destination is the same as the source; choose another path")
+    if target.endswith(b"/") and not name.endswith(b"/"):
+        example = quote(path_of(target + name.rpartition(b"/")[2]))
+        raise Problem(HTTPStatus.BAD_REQUEST, f"Destination is a folder; add the file's name, as in /files/{example}")
     return name, target
 
 

@@ -116,3 +116,12 @@ def test_too_many_files_are_not_deleted_in_part(web: Web) -> None:
     refused = web("DELETE", "/files?prefix=limit/1%25")
     assert (refused.status, "longer prefixes" in refused.json["detail"]) == (400, True)
     assert web("DELETE", "/files?prefix=limit/").headers["file-count"] == str(TRANSACTION_COMMANDS_MAX + 1)
+
+
+@pytest.mark.parametrize("method", ["MOVE", "COPY"])
+def test_a_file_does_not_replace_a_folder(web: Web, path: str, method: str) -> None:
+    web("PUT", f"{path}/a%20b", b"order")
+    refusal = web(method, f"{path}/a%20b", Destination="/files/done/")
+    assert refusal.status == 400
+    assert b"/files/done/a%20b" in refusal.body
+    assert web("GET", f"{path}/a%20b").body == b"order"
