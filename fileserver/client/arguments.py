@@ -6,6 +6,9 @@ import math
 import operator
 import os
 import re
+import sys
+import time
+import warnings
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, timedelta
 from mmap import mmap
@@ -34,8 +37,20 @@ When: TypeAlias = int | datetime | timedelta
 """An instant of the past: a version, a date, or an age."""
 
 _SECOND: Final = timedelta(seconds=1)
+_YEAR_SECONDS: Final = 365 * 24 * 3600
 DEFAULT_LINK_SECONDS = 24 * 3600
 _is_plain = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
+
+
+def warn(message: str) -> None:
+    """Warn of a likely mistake, at the line that called the client. Quintet's own programs get no advice on Python."""
+    frame = sys._getframe()  # noqa: SLF001 - it is documented
+    level = 1
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith("fileserver.client."):
+        frame = frame.f_back
+        level += 1
+    if not frame.f_globals.get("__name__", "").startswith("fileserver."):
+        warnings.warn(message, stacklevel=level)
 
 
 def parse_servers(servers: ServerList) -> tuple[Address, ...]:
@@ -160,14 +175,17 @@ def encode_content(content: Content) -> bytes:
         return content
     if isinstance(content, str):
         return content.encode()
-    try:
-        return memoryview(content).tobytes()
-    except TypeError:
-        raise TypeError(f"content must be str or bytes, not {type(content).__name__}") from None
+    if isinstance(content, bytearray):
+        return bytes(content)
+    from fileserver.client.guesses.buffers import bytes_in  # noqa: PLC0415 - few calls need it
+
+    return bytes_in(content)
 
 
 def check_version(version: int) -> int:
     """Return a version. Raises TypeError and BadRequestError if it isn't valid."""
+    if version is True:
+        warn("True means version 1 here: pass a file's version, and options such as missing_ok=True by keyword")
     return _not_negative(VERSION, whole_number("the version", version))
 
 
@@ -197,7 +215,27 @@ def check_count(meaning: str, count: int) -> int:
 
 def check_seconds(seconds: Seconds) -> int:
     """Return the time until a file expires if it is valid."""
-    return _not_negative(EXPTIME, seconds if type(seconds) is int else whole_seconds("expires_in_seconds", seconds))
+    number = seconds if type(seconds) is int else whole_seconds("expires_in_seconds", seconds)
+    if isinstance(seconds, bool) and seconds:
+        warn("an expiry of True means 1 second: pass a number of seconds, or keep_expiry=True")
+    elif isinstance(seconds, timedelta) and not number:
+        warn("an expiry of timedelta(0) means never: call delete() to remove a file now, or pass 0 for never")
+    elif number > _YEAR_SECONDS and _is_timestamp(number):
+        warn(f"the expiry {number} looks like a Unix timestamp: pass the seconds from now, or a timedelta")
+    return _not_negative(EXPTIME, number)
+
+
+def check_expiry(seconds: Seconds | None) -> int:
+    """Like `check_seconds`, where None means never."""
+    if seconds is not None and (type(seconds) is timedelta or seconds):
+        return check_seconds(seconds)
+    return 0
+
+
+def _is_timestamp(number: int) -> bool:
+    """Return whether a number is within a year of the Unix time, in seconds or milliseconds."""
+    now = int(time.time())
+    return any(abs(seconds - now) <= _YEAR_SECONDS for seconds in (number, number // 1000))
 
 
 def whole_seconds(meaning: str, seconds: Seconds) -> int:
@@ -247,7 +285,7 @@ def write_command(
     return commands.Write(
         encode_name(name),
         encode_content(content),
-        check_seconds(expires_in_seconds or 0),
+        check_expiry(expires_in_seconds),
         encode_attributes(attributes) if attributes else (),
     )
 
@@ -273,7 +311,7 @@ def cas_command(
         encoded,
         encode_content(content),
         if_version,
-        check_seconds(expires_in_seconds or 0),
+        check_expiry(expires_in_seconds),
         encode_attributes(attributes) if attributes else (),
     )
 
@@ -285,7 +323,7 @@ def _refuse_expiry(expires_in_seconds: Seconds | None) -> None:
 
 def increment_command(name: AnyName, by: int, expires_in_seconds: Seconds | None) -> commands.AddToCounter:
     """Return the command that adds to a counter."""
-    return commands.AddToCounter(encode_name(name), whole_number("by", by), check_seconds(expires_in_seconds or 0))
+    return commands.AddToCounter(encode_name(name), whole_number("by", by), check_expiry(expires_in_seconds))
 
 
 def append_command(name: AnyName, content: Content, expires_in_seconds: Seconds | None) -> commands.Append:
@@ -324,7 +362,54 @@ def attributes_command(name: AnyName, attributes: Mapping[str, str]) -> commands
 
 def copy_command(name: AnyName, target: AnyName, attributes: Mapping[str, str] | None) -> commands.Copy:
     """Return the command that copies a file, with its own attributes unless others are given."""
-    return commands.Copy(encode_name(name), encode_name(target), encode_attributes(attributes), attributes is None)
+    return commands.Copy(*_source_and_target(name, target), encode_attributes(attributes), attributes is None)
+
+
+def rename_command(name: AnyName, target: AnyName) -> commands.Rename:
+    """Return the command that renames a file."""
+    return commands.Rename(*_source_and_target(name, target))
+
+
+def _source_and_target(name: AnyName, target: AnyName) -> tuple[bytes, bytes]:
+    """Encode both names. Only a folder's marker may replace another, because listings hide such files."""
+    old = encode_name(name)
+    new = encode_name(target)
+    if new.endswith(b"/") and not old.endswith(b"/"):
+        raise folder_target_error(old, new)
+    return old, new
+
+
+def folder_target_error(name: bytes, folder: bytes) -> ValueError:
+    """Return the error for copying or renaming a file onto a folder."""
+    full_name = (folder + name.rpartition(b"/")[2]).decode(errors="replace")
+    return ValueError(
+        f"the target {folder.decode()!r} is a folder: pass the file's full new name, such as {full_name!r}"
+    )
+
+
+def rename_all_command(prefix: AnyName, target: AnyName) -> commands.RenameAll:
+    """Return the command that replaces a prefix."""
+    old = encode_nonempty_prefix(prefix)
+    new = encode_nonempty_prefix(target)
+    # After a separator, as in "job-", the missing slash is deliberate.
+    loses_slash = old.endswith(b"/") and _ends_in_word(new)
+    gains_slash = new.endswith(b"/") and _ends_in_word(old)
+    if loses_slash or gains_slash:
+        warn("rename_all() replaces the prefix literally: for a folder, end both the prefix and the target with '/'")
+    return commands.RenameAll(old, new)
+
+
+def _ends_in_word(prefix: bytes) -> bool:
+    return prefix.decode(errors="replace")[-1].isalnum()
+
+
+def check_get_target(path: AnyName, local: AnyPath | None) -> None:
+    """Warn if `get` is called like that of Redis or a dictionary."""
+    if local is None:
+        warn(
+            f"get({path!r}) downloads into the current directory and overwrites local files: "
+            "use read(name) for a file's content, or pass the local target"
+        )
 
 
 def keep_command(prefix: AnyName, days: float | timedelta | None, versions: int | None) -> commands.SetRule:

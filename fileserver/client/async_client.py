@@ -18,6 +18,7 @@ from fileserver.client.arguments import (
     Seconds,
     ServerList,
     When,
+    check_get_target,
     encode_content,
     encode_prefix,
 )
@@ -75,6 +76,13 @@ class AsyncClient(Operations):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattr__(self, name: str) -> object:
+            from fileserver.client.guesses.methods import missing_attribute  # noqa: PLC0415 - few calls need it
+
+            raise missing_attribute(self, name)
 
     def __reduce__(self) -> tuple[object, ...]:
         """Let other processes have a client like this one, with connections of its own."""
@@ -147,6 +155,7 @@ class AsyncClient(Operations):
         """Download a file or folder as `Client.get` does. Cancelling this leaves no file half written."""
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
+        check_get_target(path, local)
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
         return await methods.await_in_thread(job.get, path, local, at)
 

@@ -22,6 +22,7 @@ from fileserver.client.arguments import (
     Seconds,
     ServerList,
     When,
+    check_get_target,
     encode_content,
     encode_prefix,
 )
@@ -106,6 +107,13 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattr__(self, name: str) -> object:
+            from fileserver.client.guesses.methods import missing_attribute  # noqa: PLC0415 - few calls need it
+
+            raise missing_attribute(self, name)
 
     def __reduce__(self) -> tuple[object, ...]:
         """Let other processes have a client like this one, with connections of its own."""
@@ -292,7 +300,7 @@ class Client:
     def rename(self, name: AnyName, target: AnyName) -> int:
         """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError.
 
-        A file called ``target`` is replaced.
+        A file called ``target`` is replaced. Here and in `copy`, a target such as ``"done/"`` raises ValueError.
         """
         return run(self._core.rename(name, target))
 
@@ -560,6 +568,7 @@ class Client:
         """
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
+        check_get_target(path, local)
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links, skip_unknown)
         return methods.run_in_thread(job.get, path, local, at)
 

@@ -20,7 +20,7 @@ from fileserver.client.arguments import (
     attributes_command,
     cas_command,
     check_count,
-    check_seconds,
+    check_expiry,
     check_version,
     copy_command,
     delete_command,
@@ -31,8 +31,11 @@ from fileserver.client.arguments import (
     increment_command,
     keep_command,
     patch_command,
+    rename_all_command,
+    rename_command,
     touch_command,
     truncate_command,
+    warn,
     whole_seconds,
     write_command,
 )
@@ -73,6 +76,7 @@ from fileserver.model.commands import (
     Cas,
     Checkpoint,
     Command,
+    Copy,
     DeleteAll,
     Patch,
     Proposal,
@@ -175,7 +179,8 @@ class Operations:
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Create or replace a file and return its version."""
-        if type(content) is bytes and not keep_expiry:  # The most frequent change saves two calls.
+        # The most frequent change saves two calls.
+        if type(content) is bytes and not keep_expiry and not self.session.held_locks:
             return expect(
                 int, await self.session.call(Proposal((write_command(name, content, expires_in_seconds, attributes),)))
             )
@@ -199,6 +204,7 @@ class Operations:
     async def increment(self, name: AnyName, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
         """Add to a counter, and return the new number. The expiry applies only if this creates the file."""
         command = increment_command(name, by, expires_in_seconds)
+        await self._protect_locks(command)
         return expect(Counted, await self.session.call(Proposal((command,)))).number
 
     async def append(
@@ -237,19 +243,19 @@ class Operations:
 
     async def copy(self, name: AnyName, target: AnyName, *, attributes: Mapping[str, str] | None = None) -> int:
         """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError."""
-        return await self._change(copy_command(name, target, attributes))
+        return await self._transfer(copy_command(name, target, attributes), target)
 
     async def rename(self, name: AnyName, target: AnyName) -> int:
         """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError."""
-        return await self._change(Rename(encode_name(name), encode_name(target)))
+        return await self._transfer(rename_command(name, target), target)
 
     async def rename_all(self, prefix: AnyName, target: AnyName) -> int:
         """Replace a prefix in the names of up to 5,000 files at one instant, and return their number."""
-        return await self._change(RenameAll(encode_nonempty_prefix(prefix), encode_nonempty_prefix(target)))
+        return await self._change_all(rename_all_command(prefix, target))
 
     async def delete_all(self, prefix: AnyName) -> int:
         """Delete up to 5,000 files with a prefix at one instant, and return their number."""
-        return await self._change(DeleteAll(encode_nonempty_prefix(prefix)))
+        return await self._change_all(DeleteAll(encode_nonempty_prefix(prefix)))
 
     async def info(self, name: AnyName, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
@@ -313,7 +319,9 @@ class Operations:
 
         if self._updater is None:
             self._updater = Updater(self.session)
-        exptime = check_seconds(expires_in_seconds or 0)
+        exptime = check_expiry(expires_in_seconds)
+        if exptime and not create:
+            warn("update() applies its expiry only to a new file, so never with create=False: renew it with touch()")
         return await self._updater.update(encode_name(name), function, create=create, exptime=exptime)
 
     async def log(
@@ -435,6 +443,8 @@ class Operations:
             async with explaining_gaps(self.session, query.prefix, at, is_prefix=True):
                 version = await version_at(self.session, query.prefix, at, is_prefix=True)
                 listed = files_in(await self.session.call(replace(query, at=version, with_details=True)))
+        if not listed and not start:
+            _warn_of_pattern(query.prefix)
         return [(name, file) for name, file in listed if name != start][:limit]
 
     async def _send_at(self, send: Callable[[_FileQuery], Awaitable[T]], query: _FileQuery, at: When) -> T:
@@ -450,8 +460,33 @@ class Operations:
 
         return await purge_fully(command, self.session.call, self._change)
 
+    async def _protect_locks(self, command: Command) -> None:
+        if self.session.held_locks:
+            from fileserver.client.guesses.targets import refuse_own_locks  # noqa: PLC0415 - few calls need it
+
+            await refuse_own_locks(self.session, (command,))
+
+    async def _transfer(self, command: Copy | Rename, target: AnyName) -> int:
+        if isinstance(target, PathLike):
+            from fileserver.client.guesses.targets import refuse_existing_folder  # noqa: PLC0415 - few calls need it
+
+            await refuse_existing_folder(self.session, command)
+        return await self._change(command)
+
+    async def _change_all(self, command: RenameAll | DeleteAll) -> int:
+        if not command.name.endswith(b"/"):
+            from fileserver.client.guesses.targets import warn_of_siblings  # noqa: PLC0415 - few calls need it
+
+            await warn_of_siblings(self.session, command.name)
+        count = await self._change(command)
+        if not count:
+            _warn_of_pattern(command.name)
+        return count
+
     async def _change(self, command: Command) -> int:
         """Send a command whose result is a number."""
+        if self.session.held_locks:
+            await self._protect_locks(command)
         try:
             return expect(int, await self.session.call(Proposal((command,))))
         except BadRequestError as refusal:
@@ -462,11 +497,19 @@ class Operations:
         """Send a command that has content, and return the file's version."""
         if not _is_file(content):
             return await self._change(command)
+        await self._protect_locks(command)
         try:
             return expect(int, await upload(self.session, command, content))
         except BadRequestError as refusal:
             await raise_if_unsupported(self.session, (command,), refusal)
             raise
+
+
+def _warn_of_pattern(prefix: bytes) -> None:
+    """Explain why a prefix has matched nothing, if it looks like a glob."""
+    if b"*" in prefix:
+        text = prefix.decode(errors="replace")
+        warn(f"no name starts with {text!r}: a prefix isn't a pattern, so leave out the '*'")
 
 
 def _is_file(content: object) -> TypeGuard[Readable]:

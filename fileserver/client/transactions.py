@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from os import PathLike
 from typing import TYPE_CHECKING
 
 from fileserver.client.arguments import (
@@ -19,6 +20,8 @@ from fileserver.client.arguments import (
     encode_nonempty_prefix,
     increment_command,
     patch_command,
+    rename_all_command,
+    rename_command,
     touch_command,
     truncate_command,
     write_command,
@@ -31,10 +34,10 @@ from fileserver.model.commands import (
     Check,
     CheckIdentity,
     CheckPrefix,
+    Copy,
     DeleteAll,
     Proposal,
     Rename,
-    RenameAll,
     Revert,
     TransactionCommand,
 )
@@ -53,16 +56,30 @@ class _Changes:
         self._fence = fence
         self._commands: list[TransactionCommand] | None = None
         """None outside of the block."""
+        self._transfers_to_paths: list[Copy | Rename] = []
 
     def _begin(self) -> None:
         if self._commands is not None:
             raise RuntimeError("this transaction has already begun: call transaction() again for another one")
         self._commands = []
+        self._transfers_to_paths = []
 
     def _add(self, command: TransactionCommand) -> None:
         if self._commands is None:
             raise RuntimeError("this change would never be made: add it inside the transaction's `with` block")
         self._commands.append(command)
+
+    def _add_transfer(self, command: Copy | Rename, target: AnyName) -> None:
+        self._add(command)
+        if isinstance(target, PathLike):
+            self._transfers_to_paths.append(command)
+
+    async def _check_targets(self, commands: list[TransactionCommand]) -> None:
+        from fileserver.client.guesses import targets  # noqa: PLC0415 - few calls need it
+
+        await targets.refuse_own_locks(self._session, commands)
+        for command in self._transfers_to_paths:
+            await targets.refuse_existing_folder(self._session, command)
 
     async def _end(self, error: BaseException | None) -> None:
         commands, self._commands = self._commands, None
@@ -72,6 +89,8 @@ class _Changes:
             if self._fence is not None:
                 await self._fence.commit(())
             return
+        if self._session.held_locks or self._transfers_to_paths:
+            await self._check_targets(commands)
         try:
             self.version = await self._commit(commands)
         except BadRequestError as refusal:
@@ -150,11 +169,11 @@ class _Changes:
 
     def copy(self, name: AnyName, target: AnyName, *, attributes: Mapping[str, str] | None = None) -> None:
         """Copy a file, and require that it exists."""
-        self._add(copy_command(name, target, attributes))
+        self._add_transfer(copy_command(name, target, attributes), target)
 
     def rename(self, name: AnyName, target: AnyName) -> None:
         """Rename a file, and require that it exists."""
-        self._add(Rename(encode_name(name), encode_name(target)))
+        self._add_transfer(rename_command(name, target), target)
 
     def revert(self, name: AnyName, version: int) -> None:
         """Bring back a version of a file, and require that it is kept or current."""
@@ -162,7 +181,7 @@ class _Changes:
 
     def rename_all(self, prefix: AnyName, target: AnyName) -> None:
         """Replace a prefix in the names of all files that have it."""
-        self._add(RenameAll(encode_nonempty_prefix(prefix), encode_nonempty_prefix(target)))
+        self._add(rename_all_command(prefix, target))
 
     def delete_all(self, prefix: AnyName) -> None:
         """Delete all files with a prefix."""

@@ -89,6 +89,8 @@ class Session:
         self.servers: Final = Servers(driver, addresses, auth, greeting)
         self.timeout_seconds: Final = timeout_seconds
         self.name: Final = name
+        self.held_locks: Final[dict[bytes, int]] = {}
+        """The version of each lock that this client holds, so that it doesn't overwrite one by mistake."""
         self._author: Final = Author(name) if name else None
         self._retry: Final = retry
         self._patience: Final = Patience()

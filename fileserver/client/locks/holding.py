@@ -37,6 +37,7 @@ class Holding:
         self._now: Final = session.driver.lease_time
         self._is_stopped: Final = session.driver.event()
         self._why_lost = "it couldn't be renewed in time"
+        session.held_locks[lock_file.name] = lock_file.version
 
     @property
     def seconds_left(self) -> float:
@@ -79,6 +80,9 @@ class Holding:
     def stop(self) -> None:
         """Let `keep` return."""
         self._is_stopped.set()
+        held_locks = self._session.held_locks
+        if held_locks.get(self.lock_file.name) == self.lock_file.version:
+            held_locks.pop(self.lock_file.name, None)
 
     def lose(self, why: str | None = None) -> None:
         """Regard the lock as lost from now on."""

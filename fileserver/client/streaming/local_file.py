@@ -112,6 +112,13 @@ class FileReader(_LocalFile):
         """Read a piece of measured content: at least one byte, and none beyond its size."""
         return await self._perform(partial(self._read_at, offset, min(LONG_BYTES, self.size_bytes - offset)))
 
+    async def position(self) -> int:
+        """Return the file's position; 0 if it has none, like a pipe."""
+        try:
+            return int(await self._perform(partial(self._call, "tell")))
+        except (AttributeError, NotImplementedError, OSError, ValueError):
+            return 0
+
     async def _measure(self, read_bytes: int) -> bool:
         if not (hasattr(self._file, "seekable") and await self._call("seekable")):
             return False

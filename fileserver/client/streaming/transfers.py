@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
+from io import BytesIO
 from typing import Final, Protocol
 
+from fileserver.client.arguments import warn
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download, pass_on
@@ -42,6 +44,10 @@ async def upload(session: Session, command: Write | Cas | Append | Patch, file: 
     """Send a command with the content of a file, from its position to its end."""
     reader = FileReader(session.driver, file)
     piece = await reader.read_next(LONG_BYTES)
+    # Appending whatever a growing log has gained is routine, even if that is nothing.
+    may_follow_log = isinstance(command, Append) and not isinstance(file, BytesIO)
+    if not piece and not may_follow_log and await reader.position():
+        warn(f"the {type(file).__name__} is positioned at its end, so the content is empty: call seek(0) first")
     if len(piece) < LONG_BYTES:
         return await session.call(Proposal((replace(command, content=piece),)))
     if await reader.measure(len(piece)):

@@ -52,7 +52,11 @@ class Job:
         """Upload a file or directory."""
         source = _local(local)
         target = None if path is None else _remote(path)
-        sources = {source: os.path.realpath(source, strict=True)}
+        try:
+            sources = {source: os.path.realpath(source, strict=True)}
+        except FileNotFoundError as error:
+            error.strerror = f"{error.strerror} (put() uploads local files; write(name, content) stores a value)"
+            raise
         async with Remote.connected(self._options) as client:
             (transfer,) = await transfers_to_put(client, sources, target, self, self._rules, are_several=False)
             self._paths_of = partial(transfer.whole_paths, is_put=True)

@@ -11,6 +11,8 @@ from fileserver.client.arguments import Content, encode_content
 from fileserver.client.core.messages import expect, status_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.guesses.targets import lock_error
+from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.client.updates.turns import UpdateQueues, call_function
 from fileserver.model.answers import Excerpt, Metadata
 from fileserver.model.commands import Cas, CasKeepingExpiry, Check, Command, Patch, Proposal
@@ -66,6 +68,8 @@ class Updater:
     ) -> int | None:
         """Return the new version, or None after a conflict."""
         old = await self._read(name, missing_ok=create)
+        if old is not None and kind_of(name, old.file) is LOCK:
+            raise lock_error(name)
         old_content = b"" if old is None else bytes_of(old.content)
         content = encode_content(call_function(function, old_content))
         with suppress(VersionError, NoSuchFileError):

@@ -71,7 +71,8 @@ def test_single_files_and_default_names(client, source, top, tmp_path, monkeypat
     monkeypatch.chdir(tmp_path)
     assert client.put("source/a b", top).transferred == [f"{top}a b"]
     assert client.put(source).transferred == [f"source/{each}" for each in FILES]
-    client.get(f"{top}a b")
+    with pytest.warns(UserWarning, match="use read"):
+        client.get(f"{top}a b")
     assert (tmp_path / "a b").read_bytes() == b"1"
 
 
@@ -102,7 +103,7 @@ def test_wrong_arguments_change_nothing(client, source, top):
         (lambda: client.put(source, "", delete=True), ValueError, "every other file of the cluster"),
         (lambda: client.put(source / "a b", top, delete=True), ValueError, "not for single files"),
         (lambda: client.put(source, top, exclude="[a"), ValueError, "unfinished"),
-        (lambda: client.get(source), TypeError, "a path in the cluster must be str or bytes"),
+        (lambda: client.get(source, top), TypeError, "a path in the cluster must be str or bytes"),
     ):
         with pytest.raises(kind, match=why):
             call()

@@ -1,0 +1,78 @@
+"""Asks the cluster whether a suspicious name really is a lock or a folder.
+
+These checks precede the change and aren't atomic with it. That is enough to expose a mistake in a program.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from fileserver.client.arguments import folder_target_error, warn
+from fileserver.client.core.messages import expect, files_in
+from fileserver.client.core.session import Session
+from fileserver.client.errors import BadRequestError, NoSuchFileError
+from fileserver.model import commands
+from fileserver.model.answers import Metadata
+from fileserver.model.queries import ListFiles, Stat
+
+
+def lock_error(name: bytes) -> BadRequestError:
+    """Return the error for treating a lock's file as data."""
+    text = name.decode()
+    error = BadRequestError(
+        f"{text} is the file of a held lock, election or announcement, so it can't store data: "
+        f"use two different names, such as lock({text + '.lock'!r}) for the data in {text!r}"
+    )
+    error.name = text
+    return error
+
+
+async def refuse_own_locks(session: Session, changes: Iterable[commands.Command]) -> None:
+    """Raise BadRequestError if a change would overwrite a lock that this client holds."""
+    held = session.held_locks.copy()
+    for change in changes:
+        match change:
+            case commands.Delete():  # This is how a lock is broken on purpose.
+                held.pop(change.name, None)
+                continue
+            case commands.Cas() if change.if_version != held.get(change.name):  # This fails by itself.
+                continue
+            case commands.Copy() | commands.Rename():
+                name = change.target
+            case commands.Write() | commands.Cas() | commands.Append() | commands.AddToCounter():
+                name = change.name
+            case commands.Patch() | commands.Truncate() | commands.SetAttributes():
+                name = change.name
+            case _:
+                continue
+        if name in held:
+            with suppress(NoSuchFileError):  # The lock may have been lost without the holder noticing yet.
+                current = expect(Metadata, await session.call(Stat(name))).file
+                if current.version == held[name]:
+                    raise lock_error(name)
+
+
+async def refuse_existing_folder(session: Session, command: commands.Copy | commands.Rename) -> None:
+    """Raise ValueError if a target that was given as a PurePosixPath, and so has lost its slash, is a folder."""
+    folder = command.target + b"/"
+    if await _has_files(session, folder):
+        raise folder_target_error(command.name, folder)
+
+
+async def warn_of_siblings(session: Session, prefix: bytes) -> None:
+    """Warn if a prefix without a trailing slash names a folder, but also selects files outside of it."""
+    if not await _has_files(session, prefix + b"/"):
+        return
+    entries = files_in(await session.call(ListFiles(prefix, limit=2, with_details=True, with_folders=True)))
+    siblings = [name.decode() for name, _ in entries if name != prefix + b"/"]
+    if siblings:
+        text = prefix.decode()
+        warn(f"the prefix {text!r} also selects {siblings[0]!r}: pass {text + '/'!r} for the folder alone")
+
+
+async def _has_files(session: Session, folder: bytes) -> bool:
+    try:
+        return bool(files_in(await session.call(ListFiles(folder, limit=1))))
+    except BadRequestError:  # The added slash can make a valid name invalid.
+        return False

@@ -1,0 +1,128 @@
+"""Habits from Redis, kazoo and pathlib raise or warn, and name the right call."""
+
+import ctypes
+import time
+from array import array
+from datetime import timedelta
+from io import BytesIO
+from pathlib import PurePosixPath
+
+import pytest
+
+from fileserver.client import BadRequestError, Client, VersionError
+from tests.support.without_raft import server_without_raft
+
+pytestmark = pytest.mark.full
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with server_without_raft() as server:
+        yield server.servers
+
+
+@pytest.fixture
+def client(servers, make_client):
+    with make_client(servers) as client:
+        client.write("in/a", "order")
+        yield client
+        for file in client.list():
+            client.delete(file.name)
+
+
+@pytest.mark.parametrize("method", ["rename", "copy"])
+def test_a_file_does_not_replace_a_folder(client, method):
+    client.write("done/", "")
+    for target in "done/", PurePosixPath("done/"):
+        with pytest.raises(ValueError, match="such as 'done/a'"):
+            getattr(client, method)("in/a", target)
+        with pytest.raises(ValueError, match="such as 'done/a'"), client.transaction() as changes:
+            getattr(changes, method)("in/a", target)
+    getattr(client, method)("done/", "marker/")
+    getattr(client, method)("in/a", PurePosixPath("done/a"))
+    assert client.read("done/a").text == "order"
+
+
+def check_buffers(client, refused, accepted):
+    for content in refused:
+        with pytest.raises(TypeError, match="content must be str or bytes"):
+            client.write("a", content)
+    for content in accepted:
+        client.write("a", content)
+        assert client.read("a").content == memoryview(content).tobytes()
+
+
+def test_scalars_and_pointers_are_not_content(client):
+    class Record(ctypes.Structure):
+        _fields_ = (("Size", ctypes.c_int),)
+
+    refused = [ctypes.c_int64(42), (ctypes.py_object * 1)("a"), (ctypes.c_char_p * 1)(), (ctypes.c_wchar_p * 1)()]
+    check_buffers(client, refused, [array("d", [1]), Record(1), ctypes.create_string_buffer(3)])
+
+
+def test_numpy_values(client):
+    numpy = pytest.importorskip("numpy")
+    scalars = [numpy.float64(1), numpy.bool_(1), numpy.array(1), numpy.datetime64("2020-01-01")]
+    objects = [numpy.array(["a", None]), numpy.zeros(1, [("a", "O")])]
+    check_buffers(client, scalars + objects, [numpy.eye(2), numpy.array([1j]), numpy.zeros(1, [("Open", "f8")])])
+
+
+def test_a_lock_is_not_data(client):
+    with client.lock("cart") as held:
+        for change in (
+            lambda: client.update("cart", bytes.upper),
+            lambda: client.increment("cart"),
+            lambda: client.write("cart", b"x"),
+            lambda: client.write("cart", BytesIO(b"x"), keep_expiry=True),
+            lambda: client.cas("cart", held.version, "x"),
+            lambda: client.append("cart", "x"),
+            lambda: client.rename("in/a", "cart"),
+        ):
+            with pytest.raises(BadRequestError, match="two different names"):
+                change()
+        with pytest.raises(BadRequestError, match="two different names"), client.transaction() as changes:
+            changes.write("cart", "x")
+        with pytest.raises(VersionError):
+            client.cas("cart", 0, "x")
+    client.write("cart", "x")
+
+
+def test_doubtful_calls_warn_and_proceed(client):
+    buffer = BytesIO()
+    client.write("index", buffer)
+    buffer.write(b"x")
+    for call, advice in (
+        (lambda: client.write("a", buffer), "seek"),
+        (lambda: client.update("a", bytes.upper, create=False, expires_in_seconds=5), "touch"),
+        (lambda: client.write("a", "", expires_in_seconds=True), "1 second"),
+        (lambda: client.write("a", "", expires_in_seconds=timedelta()), "never"),
+        (lambda: client.touch("a", int(time.time()) + 60), "timestamp"),
+        (lambda: client.delete("missing", True, missing_ok=True), "by keyword"),
+        (lambda: client.list("in/*"), "pattern"),
+        (lambda: client.delete_all("in/*"), "pattern"),
+        (lambda: client.rename_all("in", "co"), "also selects 'index'"),
+        (lambda: client.rename_all("co/", "done"), "end both"),
+    ):
+        with pytest.warns(UserWarning, match=advice):
+            call()
+    assert [file.path for file in client.list()] == ["a", "codex", "donea"]
+
+
+def test_a_warning_points_at_the_caller(servers):
+    with Client(servers) as client, pytest.warns(UserWarning, match="pattern") as caught:
+        client.list("*")
+    assert caught[0].filename == __file__
+
+
+def test_errors_name_the_right_call(client):
+    async def function(content):
+        return content
+
+    with pytest.raises(TypeError, match="can't be async"):
+        client.update("a", function)
+    with pytest.raises(FileNotFoundError, match=r"write\(name, content\)"):
+        client.put("no-such-key", "value")
+    for guess, call in {"set": "write", "incr": "increment", "expire": "touch", "get_children": "dir"}.items():
+        with pytest.raises(AttributeError, match=f"use {call}"):
+            getattr(client, guess)
+    assert not hasattr(client, "anything")
