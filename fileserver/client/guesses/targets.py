@@ -60,6 +60,16 @@ async def refuse_existing_folder(session: Session, command: commands.Copy | comm
         raise folder_target_error(command.name, folder)
 
 
+async def refuse_existing_file(session: Session, folder: bytes) -> None:
+    """Raise ValueError if a PurePosixPath to watch is a file. Its watch would wait for ever for files below it."""
+    name = folder.removesuffix(b"/")
+    if not name or await _has_files(session, folder):
+        return
+    with suppress(NoSuchFileError, BadRequestError):  # A user of the folder may not be allowed to look at this name.
+        await session.call(Stat(name))
+        raise ValueError(f"a path as a prefix means a folder, but {name.decode()!r} is a file: pass its name as a str")
+
+
 async def warn_of_siblings(session: Session, prefix: bytes) -> None:
     """Warn if a prefix without a trailing slash names a folder, but also selects files outside of it."""
     if not await _has_files(session, prefix + b"/"):

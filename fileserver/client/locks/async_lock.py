@@ -16,6 +16,7 @@ from typing import Final
 from fileserver.client.core.driver import Driver
 from fileserver.client.dependents import Dependents
 from fileserver.client.errors import ClientError, LockLostError
+from fileserver.client.guesses.unused_locks import NeedsBlock
 from fileserver.client.locks.contender import REPLY_SECONDS, Contender
 from fileserver.client.locks.election import Observer
 from fileserver.client.locks.holding import Holding
@@ -249,7 +250,7 @@ class AsyncHeldLock(BaseHeldLock):
         await self._scope.release()
 
 
-class AsyncLock:
+class AsyncLock(NeedsBlock):
     """A lock or a candidacy to use in ``async with`` statements, also of several tasks."""
 
     def __init__(self, new_contender: Callable[[], Contender], locks: AsyncLocks) -> None:
@@ -258,6 +259,7 @@ class AsyncLock:
         self._blocks = OpenBlocks[AsyncHeldLock]()
 
     async def __aenter__(self) -> AsyncHeldLock:
+        self._was_used = True
         scope = self._locks.begin(self._new_contender())
         held = AsyncHeldLock(await scope.acquire(), scope)
         self._blocks.add(_task_id(), held)

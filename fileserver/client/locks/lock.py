@@ -8,6 +8,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from fileserver.client.core.driver import run
 from fileserver.client.errors import LockLostError
+from fileserver.client.guesses.unused_locks import NeedsBlock
 from fileserver.client.locks.contender import Contender
 from fileserver.client.locks.election import Observer
 from fileserver.client.locks.holding import Holding
@@ -97,7 +98,7 @@ class OpenBlocks(Generic[HeldT]):
         return newest_first[0]
 
 
-class Lock:
+class Lock(NeedsBlock):
     """A lock or a candidacy to use in ``with`` statements, also of several threads."""
 
     def __init__(self, new_contender: Callable[[], Contender]) -> None:
@@ -105,6 +106,7 @@ class Lock:
         self._blocks = OpenBlocks[HeldLock]()
 
     def __enter__(self) -> HeldLock:
+        self._was_used = True
         holding = run(self._new_contender().acquire())
         assert holding is not None, "nobody else can stop this contender"
         held = HeldLock(holding)

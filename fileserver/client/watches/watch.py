@@ -11,6 +11,7 @@ import math
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from os import PathLike
 from typing import Final
 
 from fileserver.client.arguments import AnyName, Seconds, check_version, check_wait, encode_prefix
@@ -60,6 +61,7 @@ class Watcher:
         self._session: Final = session
         self._now: Final = session.driver.now
         self._prefix: Final = encode_prefix(prefix)
+        self._is_path: Final = isinstance(prefix, PathLike)
         self._confirm_seconds: Final = confirm_seconds
         self._with_content: Final = with_content
         self._patience_seconds = _PATIENCE_SECONDS
@@ -73,6 +75,10 @@ class Watcher:
 
     async def start(self, timeout_seconds: float | None = None) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        if self._is_path:
+            from fileserver.client.guesses.targets import refuse_existing_file  # noqa: PLC0415 - few calls need it
+
+            await refuse_existing_file(self._session, self._prefix)
         try:
             await self._connect(timeout_seconds)
         except GoneError:

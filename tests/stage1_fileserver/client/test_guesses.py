@@ -126,3 +126,18 @@ def test_errors_name_the_right_call(client):
         with pytest.raises(AttributeError, match=f"use {call}"):
             getattr(client, guess)
     assert not hasattr(client, "anything")
+
+
+def test_the_path_of_a_file_is_not_watched_as_a_folder(client):
+    with pytest.raises(ValueError, match="is a file"), client.watch(PurePosixPath("in/a")):
+        pass
+
+
+def test_a_lock_without_a_block_is_reported(servers, caplog):
+    with Client(servers) as client:
+        lock = client.lock("a")
+        with pytest.raises(AttributeError, match="`with` statement"), lock:
+            lock.acquire()
+        caplog.clear()
+        client.lock("a")
+    assert "never acquired" in caplog.text

@@ -1,0 +1,30 @@
+"""Reports a lock that is used without a ``with`` statement, and so protects nothing."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from typing import TYPE_CHECKING, Final
+
+_ADVICE: Final = "use it in a `with` statement, or in `async with` for an AsyncClient"
+_log: Final = logging.getLogger("fileserver.client")
+
+
+class NeedsBlock:
+    """A base for context managers that do nothing until they are entered."""
+
+    _was_used = False
+
+    def __del__(self) -> None:
+        # This logs, because a finalizer can't raise a warning that the program has turned into an error.
+        # A module-level lock that this run never needed is no mistake.
+        if not self._was_used and not sys.is_finalizing():
+            _log.warning("a lock or election was created but never acquired: %s", _ADVICE)
+
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattr__(self, name: str) -> object:
+            message = f"{type(self).__name__!r} object has no attribute {name!r}"
+            if name in ("acquire", "release", "run"):
+                message += f": {_ADVICE}"
+            raise AttributeError(message)
