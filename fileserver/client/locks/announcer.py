@@ -125,9 +125,12 @@ class Announcer:
         """Extend the lease. Return False if the file is no longer as it was written."""
         if not self._version or self._breaks != self._session.servers.breaks:
             return False
+        timeout_seconds = self._seconds / _ATTEMPTS
+        if self._problem:  # A short timeout abandons a dead server in time, but a slow cluster would never meet it.
+            timeout_seconds = max(timeout_seconds, REPLY_SECONDS)
         commands = Check(self._name, self._version), Touch(self._name, self._seconds)
         try:
-            await self._send(Proposal(commands, is_transaction=True), self._seconds / _ATTEMPTS)
+            await self._send(Proposal(commands, is_transaction=True), timeout_seconds)
         except (NoSuchFileError, VersionError):
             return False
         self._problem = ""
