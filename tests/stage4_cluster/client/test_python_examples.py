@@ -76,6 +76,9 @@ SCENARIOS = {
         then="print(await client.read('books'))", prints="closed under lock"
     ),
     ("locks.md", "client.election"): Scenario(prints="b'host-a'"),
+    ("locks.md", "client.campaign"): Scenario(before={"jobs/due/1": "a"}, after={"jobs/ready/1": "a"}),
+    ("locks.md", "client.announce"): Scenario(prints="services/web/host-a"),
+    ("locks.md", "report-lock"): Scenario(after={"report": "42 orders"}),
     ("locks.md", "async for leader"): Scenario(
         given="await client.write('scheduler', 'host-a', expires_in_seconds=600)",
         prints="send the jobs to host-a",
@@ -93,6 +96,8 @@ SCENARIOS = {
     ("transactions.md", "def move"): Scenario(
         before={"account/anna": "70", "account/bob": "30"}, after={"account/anna": "60", "account/bob": "40"}
     ),
+    ("transactions.md", "ledger"): Scenario(before={"paid/order-17": "30 EUR"}, prints="already recorded"),
+    ("transactions.md", "stock-lock"): Scenario(before={"stock/apples": "10"}, after={"stock/apples": "7"}),
     ("transactions.md", "changes.check"): Scenario(after={"shop/orders": "3 apples\n", "shop/last-customer": "anna"}),
     ("transactions.md", "changes.rename_all"): Scenario(
         before={"site/live/index": "old", "site/staged/index": "new"}, after={"site/live/index": "new"}
