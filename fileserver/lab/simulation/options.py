@@ -85,6 +85,8 @@ class Load:
     """The number of programs that compete for a lock. Every third one does that as version 0.2.0 did."""
     updaters: int = 0
     """The number of programs that update, increment, touch and revert expiring files with the product's client."""
+    services: int = 0
+    """The number of programs that announce themselves, campaign, and write in fenced transactions."""
     memcached: int = 0
     """The number of clients that speak memcached's protocol."""
     careless: int = 0

@@ -37,6 +37,7 @@ from fileserver.lab.simulation.programs.locks import LockingProgram, OldLockingP
 from fileserver.lab.simulation.programs.mounts import MountingProgram
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.lab.simulation.programs.requests import RequestingProgram
+from fileserver.lab.simulation.programs.services import ServiceProgram
 from fileserver.lab.simulation.programs.standby import StandbyProgram
 from fileserver.lab.simulation.programs.updates import UpdatingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
@@ -127,6 +128,7 @@ class Simulation:
                 ((MountingProgram,), load.mounts),
                 ((StandbyProgram,), load.standbys),
                 ((UpdatingProgram,), load.updaters),
+                ((ServiceProgram,), load.services),
             )
             for number, kind in zip(range(count), cycle(kinds))
         ]
@@ -158,7 +160,7 @@ class Simulation:
             # Simulated files have only a few blobs.
             patch.multiple(staging, RECHECKED_BLOBS=2, TRAVELLING_BYTES_MAX=3 * BLOCK_BYTES),
             patch.object(entry_gate, "LOOKAHEAD", 2),
-            patch.object(logging.getLogger("fileserver.client"), "disabled", new=True),  # Reverts log warnings.
+            patch.object(logging.getLogger("fileserver.client"), "disabled", new=True),  # Clients log warnings.
             _tiny_batches() if self.environment.load.corner_cases else nullcontext(),
         ):
             self.start()

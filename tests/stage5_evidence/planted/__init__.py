@@ -17,6 +17,7 @@ passes an interface, and leaves the code on both sides alone:
 * ``sealing``: moving content of medium size into blobs and back; these patch the product
 * ``mounts``: names, writes, caches and locks of a mount; these patch the product
 * ``meetings``: reverts and lifecycle rules among locks and mounts; these patch the product
+* ``services``: fenced transactions, announcements and campaigns; these patch the product
 * ``replies``: what clients are answered, and the server's clock
 
 A bug's docstring says what it would mean for users; ``known_from`` names a system that had it. Run them with

@@ -31,6 +31,7 @@ from tests.stage5_evidence.planted import (
     proposals,
     replies,
     sealing,
+    services,
     standby,
     uploads,
 )
@@ -67,6 +68,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         mounts,
         meetings,
         standby,
+        services,
     )
     for bug in vars(module).values()
     if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__

@@ -19,7 +19,7 @@ from tests.support.effort import first
 pytestmark = [pytest.mark.full, pytest.mark.computing]
 
 SECOND_US = 1_000_000
-AS_FOUND = settings.parse("shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0")
+AS_FOUND = settings.parse("shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0")
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 
 
@@ -75,6 +75,12 @@ UPDATERS = "updaters=4 keepers=1 lockers=2 clients=1 shared=0.2 faults=kill,roll
 @pytest.mark.parametrize("conditions", ["released-only=no", "released-only=yes", "old-servers=1"])
 def test_racing_updates_keep_their_deadlines(conditions: str) -> None:
     values = USUAL | settings.parse(f"{UPDATERS} {conditions}")
+    assert run(Trial(seed=1, duration_us=15 * SECOND_US, values=values)).failure is None
+
+
+@pytest.mark.parametrize("conditions", ["released-only=no", "released-only=yes", "pass-us=500000"])
+def test_services_outlast_faults(conditions: str) -> None:
+    values = USUAL | settings.parse(f"services=3 clients=1 faults=kill,partition,power-cut {conditions}")
     assert run(Trial(seed=1, duration_us=15 * SECOND_US, values=values)).failure is None
 
 

@@ -124,6 +124,7 @@ class ConsistencyChecker:
         """The commands for multipart uploads, kept versions, buckets and tags, which all have an identity."""
         self.mounts: set[bytes] = set()
         self.lockers: set[bytes] = set()
+        self.services: set[bytes] = set()
         self.updaters: set[bytes] = set()
         """The names that these programs give. They have checks of their own, and make no `Request`."""
         self.announced: set[tuple[bytes, bytes]] = set()
@@ -301,7 +302,7 @@ class ConsistencyChecker:
             self._lessees[commands[0].lease] = proposal.author.name.decode()
         if applied.is_repetition or self.is_of_mount(proposal) or self.is_of_locker(proposal):
             return
-        if proposal.author and proposal.author.name in self.updaters:
+        if proposal.author and proposal.author.name in self.updaters | self.services:
             return
         if isinstance(commands[-1], UploadCommand | KeptCommand | SetBucket | SetTags):
             if self.scripted_changes.setdefault(proposal.once, applied) is not applied:

@@ -51,6 +51,9 @@ STANDBYS: Final = 0.15
 UPDATERS: Final = 0.3
 FIRST_SEED_WITH_UPDATERS: Final = 100
 """In this share of the runs without thousands of files, from this seed on, programs race to update expiring files."""
+SERVICES: Final = 0.25
+FIRST_SEED_WITH_SERVICES: Final = 100
+"""In this share of the runs without thousands of files, from this seed on, programs announce and campaign."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -262,6 +265,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("followers", _Part.LOAD, "followers", _Whole(0, 1_000)),
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
         Setting("updaters", _Part.LOAD, "updaters", _Whole(0, 1_000)),
+        Setting("services", _Part.LOAD, "services", _Whole(0, 1_000)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
@@ -316,6 +320,8 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, standbys=1)
     if seed >= FIRST_SEED_WITH_UPDATERS and Random(f"updaters {seed}").random() < UPDATERS and not load.initial_files:
         load = attrs.evolve(load, updaters=3)
+    if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:
+        load = attrs.evolve(load, services=3)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:

@@ -35,6 +35,7 @@ CALM: Mapping[str, Value] = {
     "standbys": 0,
     "lockers": 0,
     "updaters": 0,
+    "services": 0,
     "memcached": 0,
     "careless": 0,
     "verifiers": 0,
