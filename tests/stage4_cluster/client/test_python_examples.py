@@ -117,6 +117,7 @@ ELSEWHERE = [("memcached.md", "FailoverCache"), ("s3.md", "import boto3")]
 EXAMPLES = [
     (page.name, textwrap.dedent(match[3]))
     for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
+    if page.name != "recipes.md"  # Its blocks form one module, which the tests in ../recipes run.
     for match in BLOCK.finditer(page.read_text())
 ]
 
