@@ -42,6 +42,7 @@ from fileserver.lab.cli.bench_mount import mount
 from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, show, tell, to_json
 from fileserver.lab.cli.bench_patches import patches
 from fileserver.lab.cli.bench_profile import profile
+from fileserver.lab.cli.bench_recipes import recipes
 from fileserver.lab.cli.bench_recommended import recommended
 from fileserver.lab.cli.bench_redis import redis
 from fileserver.lab.cli.bench_s3_puts import s3_puts
@@ -65,6 +66,7 @@ _OTHERS = {
     "scale": scale,
     "patches": patches,
     "counters": counters,
+    "recipes": recipes,
     "backup": backup,
     "standby": standby,
     "mount": mount,
@@ -199,8 +201,8 @@ def measure_one(
     rules, "steps" the steps of a request, "profile" where the servers' time goes, "redis" a Redis server for
     comparison, "disk" the disk alone, "large-files" more content than fits in memory, "s3-puts" large objects, "scale"
     how costs grow with the files, "patches" random writes into one file, "backup" backups, "standby" the delay of copy
-    --follow, "counters" contended and expiring files, and "mount" programs that use a mount. See
-    bin/bench suite --help and so on.
+    --follow, "counters" contended and expiring files, "recipes" a rate limiter and a work queue, and "mount" programs
+    that use a mount. See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":
