@@ -44,7 +44,8 @@ def test_docstrings_name_modules_that_exist() -> None:
 
 
 def test_documents_name_source_files_that_exist() -> None:
-    sources = [str(each) for folder in (*PACKAGES, "tests", "bin", "deploy") for each in (ROOT / folder).rglob("*")]
+    folders = (*PACKAGES, "tests", "bin", "deploy", "docs/examples")
+    sources = [str(each) for folder in folders for each in (ROOT / folder).rglob("*")]
     for document in DOCUMENTS:
         text = document.read_text()
         for named in re.findall(r"`([\w/]+\.py)`", text):
