@@ -12,9 +12,9 @@ from typing import Final, NoReturn
 
 import anyio
 
-from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError
 from fileserver.client.sync.get import Get
-from fileserver.client.sync.report import reason_for
+from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Transfer
 from fileserver.client.watches.watch import AsyncWatch
 
@@ -25,16 +25,27 @@ _GROUP_SECONDS_MAX: Final = 2.0
 _RETRY_SECONDS: Final = 1.0
 
 
+async def plan_patiently(plan: Callable[[], Awaitable[list[Transfer]]], report: Report) -> list[Transfer]:
+    """Return the transfers to follow, once the cluster is available. A follower may boot before the servers."""
+    while True:
+        try:
+            return await plan()
+        except NotAppliedError as error:
+            report.warn(f"{reason_for(error)}; trying again")
+        await anyio.sleep(_RETRY_SECONDS)
+
+
 async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Awaitable[None]]) -> NoReturn:
     """Download after each group of changes. ``after_run`` is told whether the directory is complete.
 
-    Errors are reported and outlasted. Only those of the very first download are raised, since they point to a mistake.
+    Errors are reported and retried. Those of the first download point to a mistake and are raised, except for outages.
     """
     watch: AsyncWatch | None = None
     is_first = True
     try:
         while True:
             is_complete = False
+            is_outage = False
             try:
                 if watch is None:  # Begin before the listing, so that no change falls in between.
                     watch = await _begin_watch(transfer)
@@ -43,10 +54,12 @@ async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Await
                 kept = "the local files are kept; " if transfer.rules.deletes else ""
                 transfer.report.failed(b"", f"{error}; {kept}waiting for it")
             except (ClientError, OSError) as error:
-                if is_first:
+                is_outage = isinstance(error, NotAppliedError)
+                if is_first and not is_outage:
                     raise
                 transfer.report.failed(b"", f"{reason_for(error)}; trying again")
-            is_first = False
+            if not is_outage:
+                is_first = False
             await after_run(is_complete)
             if watch is None:
                 await anyio.sleep(_RETRY_SECONDS)

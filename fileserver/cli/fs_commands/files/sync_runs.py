@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from datetime import datetime
 from functools import partial
 from types import FrameType
@@ -25,7 +25,7 @@ from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
-from fileserver.client.sync.follow import follow
+from fileserver.client.sync.follow import follow, plan_patiently
 from fileserver.client.sync.get import Get
 from fileserver.client.sync.put import Put
 from fileserver.client.sync.remote import Remote
@@ -203,10 +203,17 @@ class _Run:
         """Connect, copy, and end the program."""
         options = cluster.client_options()
 
+        async def connect_and_plan(stack: AsyncExitStack) -> list[Transfer]:
+            await stack.aclose()  # An earlier attempt may have left a client open.
+            return await plan(await stack.enter_async_context(Remote.connected(options)))
+
         async def main() -> tuple[Exit, str]:
-            async with Remote.connected(options) as client:
+            async with AsyncExitStack() as stack:
                 try:
-                    transfers = await plan(client)
+                    if self.options.follows:
+                        transfers = await plan_patiently(lambda: connect_and_plan(stack), self.report)
+                    else:
+                        transfers = await connect_and_plan(stack)
                 except UsageError as error:
                     raise click.UsageError(str(error)) from None
                 return await self._copy_all(transfers, copy)
