@@ -11,7 +11,6 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from fileserver.client.arguments import (
@@ -52,7 +51,7 @@ if TYPE_CHECKING:
     from fileserver.client.locks import announcement as announcing
     from fileserver.client.locks import lock as locking
     from fileserver.client.locks.campaign import Campaign
-    from fileserver.client.locks.contender import Waiters
+    from fileserver.client.locks.contender import Contender, Waiters
     from fileserver.client.watches import mirror as mirroring
     from fileserver.client.watches import watch as watching
     from fileserver.client.watches.following import Following
@@ -99,6 +98,7 @@ class Client:
         """The level below these methods: it takes the model's requests, and streams replies."""
         self._core = Operations(self.session)
         self._waiters: Waiters = {}
+        self._contenders: Dependents[Contender] = Dependents()
         self._watches: Dependents[Following] = Dependents()
         self._campaigns: Dependents[Campaign] = Dependents()
 
@@ -120,12 +120,14 @@ class Client:
         return partial(type(self), **self._current_options()._asdict()), ()
 
     def close(self) -> None:
-        """End the watches and campaigns, and close all idle connections. A later request opens a new one.
+        """Stop watches, campaigns and waits for locks, and close idle connections. A later request reconnects.
 
         Locks are held until their blocks end, because a thread can't be cancelled. Mirrors have their own ``close``.
         """
         for campaign in self._campaigns.members():
             campaign.close()
+        for contender in self._contenders.members():
+            contender.stop()
         for watch in self._watches.members():
             watch.close()
         run(self._core.close())
@@ -510,8 +512,8 @@ class Client:
 
         Unlike `list`, this isn't the state at one instant. A file that exists all the time appears exactly once.
         """
-        pages = Scan(self._core, prefix)
-        return chain.from_iterable(iter(lambda: run(pages.next_page()), ()))
+        scan = Scan(self._core, prefix)
+        return iter(lambda: run(scan.next_file()), None)
 
     def dump(self, prefix: AnyName = b"") -> dumping.Dump:
         """Return a context manager that streams the files with a prefix and their content, as of one instant."""
@@ -686,7 +688,14 @@ class Client:
         from fileserver.client.locks.contender import Contender, Terms  # noqa: PLC0415 - it takes time, and few need it
         from fileserver.client.locks.lock import Lock  # noqa: PLC0415 - likewise
 
-        return Lock(partial(Contender, self.session, Terms.checked(name, value, lease, wait), self._waiters))
+        terms = Terms.checked(name, value, lease, wait)
+
+        def new_contender() -> Contender:
+            contender = Contender(self.session, terms, self._waiters)
+            self._contenders.add(contender)
+            return contender
+
+        return Lock(new_contender)
 
     def _current_options(self) -> ClientOptions:
         """Return the options with the servers that are known by now."""

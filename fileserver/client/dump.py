@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from io import BytesIO
 from typing import Final
 
 from fileserver.client.arguments import AnyName, encode_prefix
+from fileserver.client.forks import Origin
 from fileserver.client.results import FileInfo, described
 from fileserver.client.session import Download, Session, expect, run
+from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
 from fileserver.protocol.reply_parser import End
+
+_INTERRUPTED: Final = "this dump was interrupted and may have lost content: call dump() again for a new one"
 
 
 class _Files:
@@ -29,10 +34,15 @@ class _Files:
         self._page: Iterator[tuple[Name, File]] = iter(())
         self._piece = BytesIO()
         """What has arrived of the current file, but hasn't been read."""
+        self._origin = Origin()
+        self._reader: Final = SingleReader(session.driver, "dump")
+        self._is_interrupted = False
+        """Stays True after a step that didn't finish, and so may have dropped some bytes."""
 
     async def _open(self) -> None:
         if self.version or self._download is not None:
             raise RuntimeError("a dump can be opened only once: call dump() again for a new one")
+        self._origin = Origin()
         self._download = await self._session.download(queries.Dump(self._prefix, with_details=True))
         self.version = expect(DumpHead, self._download.item).version
 
@@ -45,8 +55,27 @@ class _Files:
             raise RuntimeError("this dump isn't open: use it inside its `with` block")
         return self._download
 
-    async def _next(self) -> FileInfo | None:
+    @contextmanager
+    def _step(self, *, can_recover: bool) -> Iterator[Download]:
         download = self._opened()
+        self._origin.check("dump")
+        with self._reader:
+            if self._is_interrupted and not can_recover:
+                raise RuntimeError(_INTERRUPTED)
+            self._is_interrupted = True
+            yield download
+            self._is_interrupted = False
+
+    async def _next(self) -> FileInfo | None:
+        # A cancellation affects only the current file. A signal can also strike between the socket and the parser.
+        with self._step(can_recover=not self._session.driver.is_blocking) as download:
+            return await self._next_file(download)
+
+    async def _read(self, size: int | None) -> bytes:
+        with self._step(can_recover=False) as download:
+            return await self._read_content(download, size)
+
+    async def _next_file(self, download: Download) -> FileInfo | None:
         self._piece = BytesIO()
         while (named := next(self._page, None)) is None:
             if isinstance(download.item, End) or isinstance(await download.receive(), End):
@@ -56,8 +85,7 @@ class _Files:
         self._piece = BytesIO(bytes_of(file.content))
         return described(name, file)
 
-    async def _read(self, size: int | None) -> bytes:
-        download = self._opened()
+    async def _read_content(self, download: Download, size: int | None) -> bytes:
         left_bytes = sys.maxsize if size is None or size < 0 else size
         pieces = []
         while True:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from itertools import starmap
@@ -540,7 +541,7 @@ class Scan:
 
         self._client: Final = client
         self._prefix: Final = encode_prefix(prefix)
-        self._page: Iterator[ListedFile] = iter(())
+        self._files: Final[deque[ListedFile]] = deque()
         self._after: bytes | None = b""
         """The last name so far; None after the last page."""
         self._reader: Final = SingleReader(client.session.driver, "scan")
@@ -549,18 +550,25 @@ class Scan:
         return self
 
     async def __anext__(self) -> ListedFile:
-        while (file := next(self._page, None)) is None:
-            with self._reader:
-                page = await self.next_page()
-            if not page:
-                raise StopAsyncIteration
-            self._page = iter(page)
+        file = await self.next_file()
+        if file is None:
+            raise StopAsyncIteration
         return file
 
-    async def next_page(self) -> Sequence[ListedFile]:
-        """Return the next files; none at the end."""
-        if self._after is None:
-            return ()
-        page = await self._client.list(self._prefix, after=self._after, limit=PAGE_FILES)
+    async def next_file(self) -> ListedFile | None:
+        """Return the next file; None at the end. After an exception, the next call continues at the same place."""
+        while True:
+            try:
+                return self._files.popleft()
+            except IndexError:
+                pass
+            with self._reader:
+                if self._after is not None:
+                    await self._fetch_page(self._after)
+                elif not self._files:  # Another thread may just have fetched the last page.
+                    return None
+
+    async def _fetch_page(self, after: bytes) -> None:
+        page = await self._client.list(self._prefix, after=after, limit=PAGE_FILES)
         self._after = page[-1].name if len(page) == PAGE_FILES else None
-        return page
+        self._files.extend(page)

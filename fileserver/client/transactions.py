@@ -30,6 +30,7 @@ from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError
+from fileserver.client.forks import Origin
 from fileserver.model.commands import (
     Check,
     CheckIdentity,
@@ -57,16 +58,19 @@ class _Changes:
         self._commands: list[TransactionCommand] | None = None
         """None outside of the block."""
         self._transfers_to_paths: list[Copy | Rename] = []
+        self._origin = Origin()
 
     def _begin(self) -> None:
         if self._commands is not None:
             raise RuntimeError("this transaction has already begun: call transaction() again for another one")
         self._commands = []
         self._transfers_to_paths = []
+        self._origin = Origin()
 
     def _add(self, command: TransactionCommand) -> None:
         if self._commands is None:
             raise RuntimeError("this change would never be made: add it inside the transaction's `with` block")
+        self._origin.check("transaction")
         self._commands.append(command)
 
     def _add_transfer(self, command: Copy | Rename, target: AnyName) -> None:
@@ -85,6 +89,7 @@ class _Changes:
         commands, self._commands = self._commands, None
         if error is not None:
             return
+        self._origin.check("transaction")  # Otherwise both processes would commit the changes.
         if not commands:
             if self._fence is not None:
                 await self._fence.commit(())

@@ -99,6 +99,7 @@ class Download(Loan):
         if not self.streamed_bytes:
             piece, self._inline = self._inline, b""
             return piece
+        self._connection.origin.check("download")
         try:
             piece = expect(bytes, await self._stream.receive(self._silence_seconds, whole=False))
         except AttemptError as failure:  # Closing the connection is how a server says that it can't read the content.
@@ -108,6 +109,7 @@ class Download(Loan):
 
     async def receive(self, silence_seconds: float | None = None) -> Item:
         """Skip what is left of the current item, and return the next one. Cancelling this loses nothing."""
+        self._connection.origin.check("download")
         while self.streamed_bytes:
             await self.read()
         try:
@@ -123,6 +125,7 @@ class Download(Loan):
 
     async def send(self, request: Request) -> None:
         """Send a request during a watch or after `Locations`. `receive` returns its reply, among any events."""
+        self._connection.origin.check("download")
         try:
             await self._stream.send(encode(request), self._silence_seconds)
         except AttemptError as failure:

@@ -114,3 +114,18 @@ class QueuedTooLongError(AttemptError):
     """The request's time ran out while it waited for others of the same client."""
 
     importance = 0
+
+
+def raise_if_from_alarm(error: OSError) -> None:
+    """Re-raise an error that came from the program's handler of SIGALRM.
+
+    Such handlers often raise TimeoutError. If that passed for a socket's timeout, the call would simply continue.
+    """
+    import signal  # noqa: PLC0415 - it takes time, and only failures need it
+
+    handler_code = getattr(signal.getsignal(signal.SIGALRM), "__code__", None)
+    trace = error.__traceback__
+    while trace is not None:
+        if trace.tb_frame.f_code is handler_code:
+            raise error
+        trace = trace.tb_next

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from fileserver.client.core.driver import Channel, Driver
-from fileserver.client.core.failures import LateReplyError, NoReplyError
+from fileserver.client.core.failures import LateReplyError, NoReplyError, raise_if_from_alarm
 from fileserver.client.errors import ProtocolError
 from fileserver.config import Address
 from fileserver.protocol.reply_buffer import MalformedReplyError
@@ -101,6 +101,7 @@ class Stream:
 
     def _next_wait(self, error: OSError, silence_seconds: float) -> float:
         """Return how long to wait on after a timeout, or raise. What the server acknowledges is a sign of life."""
+        raise_if_from_alarm(error)
         why = f"{self._server}: {error.strerror or error}"
         if not isinstance(error, TimeoutError) or error.errno is not None:
             raise NoReplyError(why) from error

@@ -148,6 +148,7 @@ class Upload(Loan):
     async def _send(self, pieces: Sequence[bytes], replies: int) -> None:
         """Send bytes that get this many replies, in slices that are neither tiny nor larger than `LONG_BYTES`."""
         connection = self._connection
+        connection.origin.check("upload")
         stream = self._stream
         self._owed_replies += replies
         for piece in joined(pieces):

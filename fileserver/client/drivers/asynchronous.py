@@ -33,7 +33,7 @@ class _Channel(NonBlockingChannel):
     _waiting = 0
 
     def close(self) -> None:
-        if self._waiting and self._socket.fileno() >= 0:
+        if self._waiting and self._socket.fileno() >= 0 and not self._origin.is_inherited:
             anyio.notify_closing(self._socket)
         super().close()
 

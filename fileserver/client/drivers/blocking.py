@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Flag, Task, run
-from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.client.forks import process_id
 from fileserver.config import Address
@@ -54,6 +54,7 @@ class BlockingDriver(SystemDriver):
             connected = socket.create_connection((host, endpoint.port), timeout=_timeout(until - self.now()))
             prepare(connected)
         except OSError as error:
+            raise_if_from_alarm(error)
             raise NoConnectionError(str(error.strerror or error)) from error
         if self._encryption is not None:
             connected = self._encryption.wrap(connected, server)

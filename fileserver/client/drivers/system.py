@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from fileserver.client.drivers.lookups import Lookups
+from fileserver.client.forks import Origin
 from fileserver.config import Address
 from raftnode.network.sockets.tcp import refuse_self_connection
 
@@ -53,6 +54,7 @@ class SocketChannel:
 
     def __init__(self, connected: socket.socket, server: Address, encryption: Encryption | None) -> None:
         self._socket: Final = connected
+        self._origin: Final = Origin()
         self._server: Final = server
         self._encryption: Final = encryption
         self._unread = b""
@@ -88,7 +90,8 @@ class SocketChannel:
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        if self.unacknowledged_bytes() > _DROPPED_BYTES_MIN:  # Drop the rest of an abandoned request.
+        # Drop the rest of an abandoned request. In a fork, the option would also apply to the parent's socket.
+        if self.unacknowledged_bytes() > _DROPPED_BYTES_MIN and not self._origin.is_inherited:
             with suppress(OSError):
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self._socket.close()

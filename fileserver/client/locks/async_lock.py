@@ -13,6 +13,7 @@ from enum import Enum, auto
 from types import TracebackType
 from typing import Final
 
+from fileserver.client.callers import current_task
 from fileserver.client.core.driver import Driver
 from fileserver.client.dependents import Dependents
 from fileserver.client.errors import ClientError, LockLostError
@@ -21,6 +22,7 @@ from fileserver.client.locks.contender import REPLY_SECONDS, Contender
 from fileserver.client.locks.election import Observer
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock import BaseHeldLock, OpenBlocks
+from fileserver.client.locks.reentry import record_owner, refuse_reentry
 from fileserver.client.results import Leader
 from fileserver.client.watches.following import AsyncFollowing
 
@@ -260,8 +262,12 @@ class AsyncLock(NeedsBlock):
 
     async def __aenter__(self) -> AsyncHeldLock:
         self._was_used = True
-        scope = self._locks.begin(self._new_contender())
-        held = AsyncHeldLock(await scope.acquire(), scope)
+        contender = self._new_contender()
+        refuse_reentry(current_task(), contender)
+        scope = self._locks.begin(contender)
+        holding = await scope.acquire()
+        record_owner(current_task(), holding)
+        held = AsyncHeldLock(holding, scope)
         self._blocks.add(_task_id(), held)
         scope.block.cancel_scope.__enter__()
         return held

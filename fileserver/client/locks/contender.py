@@ -25,6 +25,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
+from fileserver.client.forks import Origin
 from fileserver.client.locks.election import read_lock
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock_file import LockFile
@@ -90,8 +91,9 @@ class Contender:
         """Whether cancelling `acquire`, instead of calling `stop`, could leave a file behind."""
         self._session: Final = session
         self._now: Final = session.driver.lease_time
+        self._origin: Final = Origin()
         self._home: Final = session.driver.home()
-        self._terms: Final = terms
+        self.terms: Final = terms
         self._waiters: Final = waiters
         self._until = self._now() + terms.wait_seconds
         """When to stop waiting, in lease time."""
@@ -126,9 +128,21 @@ class Contender:
 
     def stop(self) -> None:
         """Let `acquire` leave the queue and return, as soon as the request in flight has its reply."""
+        if self._origin.is_inherited:
+            return
         self._is_stopped = True
         self._woken.set()
         self._lookout.close()
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether `stop` was called."""
+        return self._is_stopped
+
+    def is_blocked_by(self, holding: Holding) -> bool:
+        """Return whether a holding of the same client currently holds the lock that this contender wants."""
+        is_same_lock = holding.driver is self._session.driver and holding.lock_file.name == self.terms.name
+        return is_same_lock and holding.seconds_left > 0
 
     async def _try_at_once(self) -> LockFile | None:
         """Acquire the lock if nobody holds it or waits for it. Otherwise join the queue, if there is time to wait."""
@@ -161,7 +175,7 @@ class Contender:
                 await self._pause(_POLL_SECONDS)
         if self._is_stopped:
             return None
-        raise LockHeldError(f"{self._terms.name.decode()} is locked by {self._holder}")
+        raise LockHeldError(f"{self.terms.name.decode()} is locked by {self._holder}")
 
     async def _advance(self) -> LockFile | None:
         """Acquire the lock if it is this contender's turn. Otherwise wait until that may have changed."""
@@ -177,7 +191,7 @@ class Contender:
         elif entry := await self._place.predecessor():
             await self._await_change(entry)
         elif await self._is_held():
-            await self._await_change(self._terms.name)
+            await self._await_change(self.terms.name)
         else:
             return await self._take()
         return None
@@ -186,10 +200,10 @@ class Contender:
         """Acquire the lock if it is free, and leave the queue at that instant. A replaced cluster's grant is void."""
         if self._is_stopped:
             return None
-        content = self._terms.content
+        content = self.terms.content
         if content is None:
             content = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
-        lock_file = LockFile(self._terms.name, self._terms.lease_seconds, content)
+        lock_file = LockFile(self.terms.name, self.terms.lease_seconds, content)
         request = lock_file.request(self._now())
         breaks = self._session.servers.breaks
         if self._place.version:  # The result is the last version, so the lock has to come last.
@@ -233,7 +247,7 @@ class Contender:
 
     async def _is_held(self) -> bool:
         """Return whether somebody holds the lock, and note who. Raises BadRequestError if the file isn't a lock."""
-        holder = await read_lock(self._call, self._terms.name, _HOLDER_BYTES_MAX)
+        holder = await read_lock(self._call, self.terms.name, _HOLDER_BYTES_MAX)
         self._holder = _UNKNOWN_HOLDER if holder is None else holder.value.decode("utf-8", "replace")
         return holder is not None
 
@@ -276,7 +290,7 @@ class Contender:
         self._waiters[self] = _Position(self._line(is_queued=self._place.is_possible), rank)
 
     def _line(self, *, is_queued: bool) -> _Line:
-        return _Line(self._terms.name, is_queued, self._home)
+        return _Line(self.terms.name, is_queued, self._home)
 
     def _first_in_line(self, line: _Line) -> Contender | None:
         ranks = {waiter: position.rank for waiter, position in self._waiters.copy().items() if position.line == line}
@@ -295,6 +309,7 @@ class Contender:
     # Requests
 
     def _call(self, request: Request) -> Awaitable[Reply]:
+        self._origin.check("lock")  # The entry in the queue is the parent's.
         if isinstance(request, Proposal):
             self.has_sent_change = True
         return self._session.call_urgently(request, self._timeout_seconds())

@@ -8,9 +8,11 @@ from contextlib import suppress
 from typing import Final
 
 from fileserver.client.arguments import AnyName, encode_name
+from fileserver.client.core.driver import Flag
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, NotAppliedError
+from fileserver.client.forks import Origin
 from fileserver.client.results import Leader
 from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import Contents, Excerpt
@@ -58,7 +60,8 @@ class Observer:
         self._session: Final = session
         self._name: Final = encode_name(name)
         self._watcher: Watcher | None = Watcher(session, self._name, None, with_content=False)
-        self._is_closed: Final = session.driver.event()
+        self._origin = Origin()
+        self._closed_flag = session.driver.event()
         self._has_begun = False
         self._is_reported = False
         self._must_read = False
@@ -66,6 +69,17 @@ class Observer:
         """The version that was last read. The watch begins before that read, so it may report older changes."""
         self._unread_version = 0
         """The version of a new leader whose value hasn't been read yet. It outlasts a cancellation or an outage."""
+
+    @property
+    def _is_closed(self) -> Flag:
+        """The flag that `close` sets. A forked child gets its own."""
+        if self._origin.is_inherited:
+            flag = self.driver.event()
+            if self._closed_flag.is_set():
+                flag.set()
+            self._closed_flag = flag
+            self._origin = Origin()
+        return self._closed_flag
 
     async def start(self) -> None:
         """Begin to follow, unless that has been done. Raises NotAppliedError and BadRequestError."""
@@ -98,6 +112,10 @@ class Observer:
             except NotAppliedError:  # Like a watch, this outlasts an outage.
                 await self._is_closed.wait(_POLL_SECONDS)
                 continue
+            except BaseException:
+                if self.driver.is_blocking:  # A signal may have struck between taking a change and handling it.
+                    self._must_read = True
+                raise
             if leader != self.leader:
                 self.leader = leader
                 break

@@ -79,7 +79,8 @@ class Holding:
 
     def stop(self) -> None:
         """Let `keep` return."""
-        self._is_stopped.set()
+        if not self.origin.is_inherited:
+            self._is_stopped.set()
         held_locks = self._session.held_locks
         if held_locks.get(self.lock_file.name) == self.lock_file.version:
             held_locks.pop(self.lock_file.name, None)

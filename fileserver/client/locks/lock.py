@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from fileserver.client.core.driver import run
-from fileserver.client.errors import LockLostError
+from fileserver.client.errors import ClientError, LockLostError
 from fileserver.client.guesses.unused_locks import NeedsBlock
 from fileserver.client.locks.contender import Contender
 from fileserver.client.locks.election import Observer
 from fileserver.client.locks.holding import Holding
+from fileserver.client.locks.reentry import record_owner, refuse_reentry
 from fileserver.client.results import Leader
+from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.watches.following import Following
 
 HeldT = TypeVar("HeldT", bound="BaseHeldLock")
@@ -85,6 +88,16 @@ class OpenBlocks(Generic[HeldT]):
         self._blocks.remove(block)
         return block.held, block.owner == owner
 
+    def ending(self, owner: int) -> HeldT:
+        """Return the lock that `end` would, but leave its block open."""
+        return self._ending_block(owner).held
+
+    def discard(self, held: HeldT) -> None:
+        """Forget the block of a lock."""
+        for block in self._blocks.copy():
+            if block.held is held:
+                self._blocks.remove(block)
+
     def _ending_block(self, owner: int) -> _OpenBlock[HeldT]:
         newest_first = self._blocks[::-1]
         if not newest_first:
@@ -107,19 +120,45 @@ class Lock(NeedsBlock):
 
     def __enter__(self) -> HeldLock:
         self._was_used = True
-        holding = run(self._new_contender().acquire())
-        assert holding is not None, "nobody else can stop this contender"
-        held = HeldLock(holding)
-        self._blocks.add(threading.get_ident(), held)
+        contender = self._new_contender()
+        thread = threading.current_thread()
+        refuse_reentry(thread, contender)
+        holding = None
+        try:
+            holding = run(contender.acquire())
+            if holding is None or contender.is_stopped:
+                raise ClientError("the client was closed during the wait for the lock")
+            record_owner(thread, holding)
+            held = HeldLock(holding)
+            self._blocks.add(threading.get_ident(), held)
+        except BaseException:  # The block won't begin, so nothing else would stop the renewals.
+            if holding is not None:
+                _abandon(holding)
+            raise
         return held
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        held, _ = self._blocks.end(threading.get_ident())
+        held = None
         try:
+            held = self._blocks.ending(threading.get_ident())
+            self._blocks.discard(held)
             held.release()
         except LockLostError:
             if error is None:
                 raise
+        except BaseException:  # A signal may have come before the renewals were stopped.
+            if held is None:
+                held = self._blocks.ending(threading.get_ident())
+            self._blocks.discard(held)
+            _abandon(held._holding)  # noqa: SLF001 - the class is in this module
+            raise
+
+
+def _abandon(holding: Holding) -> None:
+    """Stop renewing a lock, and try to release it. If that fails, it expires."""
+    holding.stop()
+    with suppress(ClientError):
+        run(holding.release())
 
 
 class LeaderWatch(Following, Iterator[Leader | None]):
@@ -129,9 +168,11 @@ class LeaderWatch(Following, Iterator[Leader | None]):
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         super().__init__(observer.close)
         self._core = observer
+        self._reader = SingleReader(observer.driver, "watch")
         run(observer.start())
 
     def __next__(self) -> Leader | None:
-        if not run(self._core.advance()):
-            raise StopIteration
-        return self._core.leader
+        with self._reader:
+            if not run(self._core.advance()):
+                raise StopIteration
+            return self._core.leader

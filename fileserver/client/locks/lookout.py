@@ -32,10 +32,11 @@ class Lookout:
 
     async def wait(self, seconds: float) -> bool:
         """Wait for the next event, and return whether the file may have changed."""
-        if self._watcher is None:
+        watcher = self._watcher  # Another thread may call `close`.
+        if watcher is None:
             return True
         try:
-            change = await self._watcher.wait(seconds)  # The watch also reports files with longer names.
+            change = await watcher.wait(seconds)  # The watch also reports files with longer names.
         except BadRequestError:  # The watch has moved to a server without a history.
             self.is_possible = False
             self.close()

@@ -61,7 +61,7 @@ class _WatchedContender(Contender):
             return await super()._call(request)
         except BadRequestError as error:
             if isinstance(command, Write) and error.reason in _OVER_QUOTA:
-                self.checker.is_refused_a_place(self._terms.content or b"")
+                self.checker.is_refused_a_place(self.terms.content or b"")
             raise
 
 
