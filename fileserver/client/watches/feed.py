@@ -2,6 +2,9 @@
 
 The latest change is held back until the next event or boundary shows whether it ends its transaction. A boundary is a
 version at which no transaction is half done.
+
+A signal handler may raise when a function begins or a call returns, but not between plain assignments. So each update
+prepares its values, assigns them, and changes the queue last. An interrupted watch neither repeats nor drops events.
 """
 
 from __future__ import annotations
@@ -30,6 +33,8 @@ class Feed:
         """How many of the `changes` end a transaction."""
         self.position = after
         """Every event up to this version was received; None until the watch has begun."""
+        self.taken_version = after
+        """The latest boundary up to which the program has taken every change; None until the watch has begun."""
         self.boundary = 0
         """The version that the complete transactions lead to."""
         self.confirmed_at = NEVER_CONFIRMED
@@ -49,18 +54,22 @@ class Feed:
         """Take the next event."""
         if event.version <= (self.position or 0):  # A new connection repeats the held event.
             return
+        released = []
         if self.held is not None:
-            self.changes.append(watched(self.held, ends_transaction=False))
+            released.append(watched(self.held, ends_transaction=False))
         else:
             self._add_amendments(event.version - 1)
         self.held = event
         self.position = event.version
+        self.changes.extend(released)
 
     def advance(self, version: int) -> None:
         """Note that every event up to a version has been added."""
         if self._is_reset_due:
             self.reset((), version, self.confirmed_at)
         self.position = max(self.position or 0, version)
+        if not self.changes and self.held is None:
+            self.taken_version = self.position
 
     def restart(self) -> None:
         """Start over without files, wherever the next connection begins.
@@ -77,10 +86,11 @@ class Feed:
         self.advance(boundary)
         self.confirmed_at = max(self.confirmed_at, confirmed_at)
         if self.held is not None and self.held.version <= boundary:
-            self.changes.append(watched(self.held, ends_transaction=True))
+            last = watched(self.held, ends_transaction=True)
             self.transactions += 1
             self.boundary = self.held.version  # An amendment from before it can only be a repetition.
             self.held = None
+            self.changes.append(last)
         if self.held is None:
             self._add_amendments(boundary)
             self.boundary = max(self.boundary, boundary)
@@ -114,7 +124,7 @@ class Feed:
         while self.changes and not self.changes[-1].ends_transaction:
             self.changes.pop()
         ordered = sorted(files, key=lambda named: named[1].version)
-        self.changes.append(Change(0, "reset", b"", ends_transaction=not ordered))
+        changes = [Change(0, "reset", b"", ends_transaction=not ordered)]
         for count, (name, file) in enumerate(ordered, 1):
             change = Change(
                 file.version,
@@ -125,19 +135,22 @@ class Feed:
                 ends_transaction=count == len(ordered),
                 size_bytes=file.size,
             )
-            self.changes.append(change)
+            changes.append(change)
         self.transactions += 1
         self.held = None
         self.position = version
         self.boundary = version
         self.confirmed_at = confirmed_at
         self._is_reset_due = False
+        self.changes.extend(changes)
 
     def take(self) -> Change:
         """Remove and return the first of the `changes`."""
-        change = self.changes.popleft()
+        change = self.changes[0]
         if change.ends_transaction:
+            self.taken_version = self._boundary_after(1)
             self.transactions -= 1
+        del self.changes[0]
         return change
 
     def next_transaction(self) -> tuple[Change, ...]:
@@ -147,7 +160,26 @@ class Feed:
 
     def take_transaction(self) -> tuple[Change, ...]:
         """Remove and return the changes up to the end of the first of the `transactions`."""
-        changes = [self.take()]
-        while not changes[-1].ends_transaction:
-            changes.append(self.take())
-        return tuple(changes)
+        changes = self.next_transaction()
+        boundary = self._boundary_after(len(changes))
+        removed = 0
+        try:
+            for _ in changes:
+                del self.changes[0]
+                removed += 1
+        except BaseException:  # A signal must not leave half of the transaction behind.
+            self.changes.extendleft(reversed(changes[:removed]))
+            raise
+        self.transactions -= 1
+        self.taken_version = boundary
+        return changes
+
+    def _boundary_after(self, count: int) -> int:
+        """Return where to resume once this many `changes` are taken, of which the last ends a transaction."""
+        if self.transactions == 1:
+            return self.boundary
+        following = self.changes[count]
+        if following.what == "reset":
+            return self.changes[count - 1].version
+        # The last change's own version may be far older, if it is one of the files that follow a reset.
+        return following.version - 1

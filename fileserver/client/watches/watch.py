@@ -23,6 +23,7 @@ from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.results import Change
+from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.watches.feed import Feed
 from fileserver.client.watches.following import AsyncFollowing, Following
 from fileserver.client.watches.subscription import Dialogue, Stage, Subscription
@@ -72,6 +73,13 @@ class Watcher:
         """False if the next connection has to start over with a ``reset``, instead of resuming."""
         self.load_seconds = 0.0
         """How long the last successful attempt to load the files took."""
+
+    @property
+    def version(self) -> int:
+        """The version after which a new watch would continue this one."""
+        if self.feed.taken_version is None:
+            raise RuntimeError("the watch hasn't begun: use it in `async with`")
+        return self.feed.taken_version
 
     async def start(self, timeout_seconds: float | None = None) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
@@ -142,7 +150,10 @@ class Watcher:
         was_proven = subscription.stage is Stage.PROVEN
         try:
             has_time = await subscription.receive(until, min(SILENCE_SECONDS, self._confirm_seconds))
-        except (Exception, KeyboardInterrupt) as error:  # Unlike a cancellation, ^C can come between any two lines.
+        except BaseException as error:
+            is_cancellation = not self.driver.is_blocking and not isinstance(error, Exception | KeyboardInterrupt)
+            if is_cancellation:  # Unlike a signal, it comes only at an `await`, where no bytes are lost.
+                raise
             if isinstance(error, LateReplyError):
                 self._patience_seconds = min(2 * self._patience_seconds, _PATIENCE_SECONDS_MAX)
             self._disconnect()
@@ -210,7 +221,16 @@ class Watch(Following, Iterator[Change]):
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         super().__init__(watcher.close)
         self._core = watcher
+        self._reader = SingleReader(watcher.driver, "watch")
         run(watcher.start())
+
+    @property
+    def version(self) -> int:
+        """The version to resume from: pass it as ``after`` to get the changes that this watch hasn't returned.
+
+        It advances with the last change of each transaction, and during waits even if the prefix is quiet.
+        """
+        return self._core.version
 
     def __next__(self) -> Change:
         change = self.wait()
@@ -223,11 +243,13 @@ class Watch(Following, Iterator[Change]):
 
         While no server can be reached, this goes on trying.
         """
-        return run(self._core.wait(seconds))
+        with self._reader:
+            return run(self._core.wait(seconds))
 
     def wait_for_transaction(self, seconds: Seconds = math.inf) -> tuple[Change, ...] | None:
         """Return the changes up to the next one that ends a transaction. Otherwise this is like `wait`."""
-        return run(self._core.wait_for_transaction(seconds))
+        with self._reader:
+            return run(self._core.wait_for_transaction(seconds))
 
     def transactions(self) -> Iterator[tuple[Change, ...]]:
         """Iterate over whole transactions."""
@@ -240,6 +262,11 @@ class AsyncWatch(AsyncFollowing):
     def __init__(self, watcher: Watcher) -> None:
         super().__init__(watcher.driver, watcher.start, watcher.close)
         self._core = watcher
+
+    @property
+    def version(self) -> int:
+        """The version to resume from; see `Watch.version`."""
+        return self._core.version
 
     async def __anext__(self) -> Change:
         change = await self.wait()
