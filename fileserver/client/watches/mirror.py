@@ -7,14 +7,21 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+import os
+import threading
+from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from contextlib import suppress
 from copy import copy
 from typing import Any, Final, TypeVar, overload
+from weakref import WeakValueDictionary
 
 from fileserver.client.arguments import AnyName, Seconds, check_version, check_wait
+from fileserver.client.callers import all_tasks, current_task
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError, DeniedError
+from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError
+from fileserver.client.forks import Origin, ProcessMutex
+from fileserver.client.watches.bookmarks import Bookmarks
 from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.snapshot import NO_FILES, Snapshot, is_escaped
 from fileserver.client.watches.watch import Watcher
@@ -49,8 +56,7 @@ class Mirroring:
         self._confirmed_at = NEVER_CONFIRMED
         self._retry_seconds = CONFIRM_SECONDS
         """The next pause if the `error` persists."""
-        self._seen = self.snapshot
-        """The snapshot that `wait` compares with by default."""
+        self._origin = Origin()
         self._task: Task | None = None
         self._home: object = None
         """Where the task runs; None until `start` is called."""
@@ -61,12 +67,18 @@ class Mirroring:
         """The snapshot has every change that the cluster acknowledged longer ago than this."""
         return self._driver.lease_time() - self._confirmed_at
 
+    @property
+    def is_orphaned(self) -> bool:
+        """Whether the mirror is open, but a fork has left its thread or task behind."""
+        return self._origin.is_inherited and self._home is not None and not self._is_closed
+
     async def start(self) -> None:
         """Load the files, and begin to follow them. Raises NotAppliedError and BadRequestError."""
         if self._home is not None or self._is_closed:
             raise RuntimeError("a mirror can be opened only once; call mirror() again for a new one")
         driver = self._driver
         self._home = driver.home()
+        self._origin = Origin()
         self._news = driver.event()
         self._closing = driver.event()
         self._ended = driver.event()
@@ -78,12 +90,18 @@ class Mirroring:
                 self._home = None  # The caller may try again.
                 raise
         self._publish()
-        self._seen = self.snapshot
-        self._task = driver.spawn(self._follow, f"mirror of {self._prefix!r}")
+        try:
+            self._task = driver.spawn(self._follow, f"mirror of {self._prefix!r}")
+        except BaseException:  # After a signal, the thread may be running although nobody could close the mirror.
+            await self.close()
+            raise
 
     async def close(self) -> None:
         """Stop updating the mirror, and end all waits. It can still be read."""
         self._is_closed = True
+        if self._origin.is_inherited:
+            self._watcher.close()  # This closes only the child's copy of the socket.
+            return
         if self._task is not None and self._home != self._driver.home():
             return  # The task notices within a second, and closes the connection.
         self._watcher.close()
@@ -95,23 +113,16 @@ class Mirroring:
                 if await self._ended.wait(_CLOSING_SECONDS):
                     await self._task.join()
 
-    async def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> bool:
-        """Wait until any file has changed. Return False if the time is up first, or the mirror is closed."""
-        seen = self._seen if since is None else since
-        has_changed = await self._wait_until(lambda: self.snapshot.has_changed_since(seen), seconds)
-        if has_changed and since is None:
-            self._seen = self.snapshot
-        return has_changed
-
     async def wait_for_version(self, version: int, seconds: Seconds = math.inf) -> bool:
-        """Wait until the mirror has all changes up to a version, such as your own write. Otherwise like `wait`."""
+        """Wait until the mirror has all changes up to a version, such as your own write."""
         wanted = check_version(version)
-        return await self._wait_until(lambda: self.snapshot.version >= wanted, seconds)
+        return await self.wait_until(lambda: self.snapshot.version >= wanted, seconds)
 
-    async def _wait_until(self, condition: Callable[[], bool], seconds: Seconds) -> bool:
+    async def wait_until(self, condition: Callable[[], bool], seconds: Seconds) -> bool:
+        """Wait for a condition on the snapshot. Return False if the time is up first, or the mirror is closed."""
         if self._task is None:
             raise RuntimeError(_NOT_LOADED)
-        if self._home != self._driver.home():
+        if self._home != self._driver.home() and not self._is_closed:
             raise RuntimeError("this mirror was opened in another event loop, or before a fork: open a new one here")
         until = self._driver.now() + check_wait("seconds", seconds)
         while True:
@@ -192,12 +203,14 @@ class _MirrorBase(Mapping[str, bytes]):
     snapshot takes its place.
     """
 
-    __slots__ = ("__weakref__", "_core", "_files", "_snapshot")
+    __slots__ = ("__weakref__", "_bookmarks", "_core", "_files", "_snapshot")
+    _bookmarks: Bookmarks
 
     def __init__(self, session: Session, prefix: AnyName) -> None:
-        self._core: Final = Mirroring(session, prefix, self._show)
+        self._core = Mirroring(session, prefix, self._show)
         self._snapshot: Snapshot | None = None
         self._files: Any = {}
+        _mirrors[id(self)] = self
 
     def __repr__(self) -> str:
         files = self._core.snapshot
@@ -207,8 +220,34 @@ class _MirrorBase(Mapping[str, bytes]):
         # Other threads read `_files` without a lock. They use the immutable snapshot while the dictionary is updated in
         # place, so that they don't see half of a transaction.
         files = self._files
+        earlier = NO_FILES
+        if files and self._snapshot is not None:
+            earlier = self._snapshot
         self._snapshot = self._files = snapshot
-        self._files = snapshot.bring_up_to_date(files, self._core.snapshot)
+        self._files = snapshot.bring_up_to_date(files, earlier)
+
+    def _live_core(self) -> Mirroring:
+        """Return the core, after making sure that a fork hasn't frozen it."""
+        if self._core.is_orphaned:
+            self._reopen()
+        return self._core
+
+    def _reopen(self) -> None:
+        raise RuntimeError("this mirror was opened before a fork, and its task runs in the parent: open a new one here")
+
+    async def _wait(self, caller: object, seconds: Seconds, since: Snapshot | None) -> bool:
+        if self._snapshot is None:
+            raise RuntimeError(_NOT_LOADED)
+        core = self._live_core()
+        if since is not None:
+            return await core.wait_until(lambda: core.snapshot.has_changed_since(since), seconds)
+        if caller is None:
+            caller = current_task()
+        seen = self._bookmarks.seen_by(caller)
+        has_changed = await core.wait_until(lambda: core.snapshot.revision > seen, seconds)
+        if has_changed:
+            self._bookmarks.advance(caller, core.snapshot.revision)
+        return has_changed
 
     def __getitem__(self, name: AnyName) -> bytes:
         try:
@@ -253,6 +292,7 @@ class _MirrorBase(Mapping[str, bytes]):
 
     def snapshot(self) -> Snapshot:
         """Return the files as they are now, in constant time. Use this to read several that belong together."""
+        self._live_core()
         if self._snapshot is None:
             raise RuntimeError(_NOT_LOADED)
         return self._snapshot
@@ -265,23 +305,64 @@ class _MirrorBase(Mapping[str, bytes]):
     @property
     def age_seconds(self) -> float:
         """How old the mirror may be: it has every change that the cluster acknowledged longer ago than this."""
+        with suppress(ClientError):  # The inherited age is still true.
+            self._live_core()
         return self._core.age_seconds
 
     @property
     def error(self) -> Exception | None:
         """Why the cluster refuses to update the mirror, such as a DeniedError; None if it doesn't."""
-        return self._core.error
+        try:
+            return self._live_core().error
+        except ClientError as error:
+            return error
+
+
+_mirrors: Final = WeakValueDictionary[int, _MirrorBase]()
+"""By id, since mappings aren't hashable."""
+
+
+def _divert_lookups() -> None:
+    """Send a child's lookups through `snapshot`, which checks for a fork. That check costs more than a lookup."""
+    for mirror in _mirrors.values():
+        mirror._files = {}  # noqa: SLF001 - the class is in this module
+
+
+os.register_at_fork(after_in_child=_divert_lookups)
 
 
 class Mirror(_MirrorBase):
     """A read-only mapping from names to content that a thread keeps up to date until it is closed."""
 
-    __slots__ = ()
+    __slots__ = ("_mutex", "_prefix", "_session")
 
     def __init__(self, session: Session, prefix: AnyName) -> None:
         """Load the files. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         super().__init__(session, prefix)
+        self._session: Final = session
+        self._prefix: Final = prefix
+        self._mutex: Final = ProcessMutex()
         run(self._core.start())
+        self._bookmarks = Bookmarks(self._core.snapshot.revision, threading.enumerate)
+
+    def _reopen(self) -> None:
+        """Load the files in a forked child. Keep only the immutable snapshot: all else may be half updated."""
+        with self._mutex.here():
+            inherited = self._core
+            if not inherited.is_orphaned:  # Another thread was faster.
+                return
+            self._files = {}
+            core = Mirroring(self._session, self._prefix, self._show)
+            core.snapshot = inherited.snapshot
+            try:
+                run(core.start())
+            except NotAppliedError as error:
+                raise NotAppliedError(f"the mirror can't be reloaded after a fork: {error}") from error
+            except BaseException:
+                self._files = {}
+                raise
+            self._core = core
+            run(inherited.close())
 
     def __enter__(self) -> Mirror:
         return self
@@ -291,21 +372,22 @@ class Mirror(_MirrorBase):
 
     def close(self) -> None:
         """Stop updating the mirror, and end all waits. It can still be read."""
-        run(self._core.close())
+        with self._mutex.here():
+            run(self._core.close())
 
     def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> bool:
         """Wait until any file has changed. Return False if the time is up first, or the mirror is closed.
 
-        A change counts if it came after the snapshot ``since``; by default, after the last wait or the first load.
+        A change counts if it came after the snapshot ``since``; by default, after this thread's last wait.
 
         Raises:
             DeniedError: the client has lost its permission. The mirror keeps trying.
         """
-        return run(self._core.wait(seconds, since=since))
+        return run(self._wait(threading.current_thread(), seconds, since))
 
     def wait_for_version(self, version: int, seconds: Seconds = math.inf) -> bool:
         """Wait until the mirror has all changes up to a version, such as your own write. Otherwise like `wait`."""
-        return run(self._core.wait_for_version(version, seconds))
+        return run(self._live_core().wait_for_version(version, seconds))
 
 
 class AsyncMirror(_MirrorBase):
@@ -316,6 +398,7 @@ class AsyncMirror(_MirrorBase):
     async def __aenter__(self) -> AsyncMirror:
         """Load the files. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         await self._core.start()
+        self._bookmarks = Bookmarks(self._core.snapshot.revision, all_tasks)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -325,10 +408,11 @@ class AsyncMirror(_MirrorBase):
         """Stop updating the mirror, and end all waits. It can still be read."""
         await self._core.close()
 
-    async def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> bool:
+    def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> Coroutine[Any, Any, bool]:
         """Wait until any file has changed, as `Mirror.wait` does."""
-        return await self._core.wait(seconds, since=since)
+        # Identify the caller now: `asyncio.wait_for` and `create_task` may run each wait in a new task.
+        return self._wait(current_task(), seconds, since)
 
     async def wait_for_version(self, version: int, seconds: Seconds = math.inf) -> bool:
         """Wait until the mirror has all changes up to a version, as `Mirror.wait_for_version` does."""
-        return await self._core.wait_for_version(version, seconds)
+        return await self._live_core().wait_for_version(version, seconds)

@@ -39,12 +39,16 @@ class Snapshot(Mapping[str, bytes]):
     A name can also be looked up as bytes, as a PurePosixPath, and with its white space unescaped.
     """
 
-    __slots__ = ("_count", "_recent", "_shared", "version")
+    __slots__ = ("_count", "_recent", "_shared", "revision", "version")
 
-    def __init__(self, version: int, shared: dict[str, bytes], recent: dict[str, bytes | None], count: int) -> None:
+    def __init__(
+        self, version: int, shared: dict[str, bytes], recent: dict[str, bytes | None], count: int, revision: int = 0
+    ) -> None:
         """``recent`` overrides ``shared``, with None for a file that is gone. Together they have ``count`` files."""
         self.version: Final = version
         """The cluster's latest version at that instant."""
+        self.revision: Final = revision
+        """How many updates of the mirror have changed a file."""
         self._shared: Final = shared
         self._recent: Final = recent
         self._count: Final = count
@@ -93,13 +97,13 @@ class Snapshot(Mapping[str, bytes]):
         if base is not self:
             files = {name: content for name, content in contents.items() if content is not None}
             if files != self._merged():
-                return Snapshot(version, files, {}, len(files))
+                return Snapshot(version, files, {}, len(files), self.revision + 1)
         else:
             differences = {name: content for name, content in contents.items() if content != self.get(name)}
             if differences:
                 return self._with_differences(differences, version)
         # No file has changed. Sharing `_recent` tells `has_changed_since` so.
-        return Snapshot(version, self._shared, self._recent, self._count)
+        return Snapshot(version, self._shared, self._recent, self._count, self.revision)
 
     def _with_differences(self, differences: dict[str, bytes | None], version: int) -> Snapshot:
         count = self._count
@@ -108,9 +112,9 @@ class Snapshot(Mapping[str, bytes]):
                 count -= 1
             elif name not in self:
                 count += 1
-        result = Snapshot(version, self._shared, self._recent | differences, count)
+        result = Snapshot(version, self._shared, self._recent | differences, count, self.revision + 1)
         if len(result._recent) > 2 * isqrt(count):
-            return Snapshot(version, result._merged(), {}, count)
+            return Snapshot(version, result._merged(), {}, count, result.revision)
         return result
 
     def bring_up_to_date(self, files: dict[str, bytes], earlier: Snapshot) -> dict[str, bytes]:
