@@ -20,12 +20,15 @@ from typing import Any, Final
 import trio
 
 from fileserver.cli.__main__ import run
+from fileserver.server.frontends.line import LineConversation
 from raftnode.disk_tasks import saver
 from raftnode.eventloop import ticks
 from raftnode.node.node import Node
 
 NAMES: Final = ("calls", "turns", "polls", "receives", "sends", "flushes")
 """``calls`` are those of all functions, in Python or C, outside of Trio. They stand for processor time."""
+GATEWAY_MARK: Final = "as-gateway"
+"""While the directory contains this file, new connections count as the gateway's."""
 _CALLS, _TURNS, _POLLS, _RECEIVES, _SENDS, _FLUSHES = range(len(NAMES))
 _SYSTEM_CALLS: Final = {
     "poll": _POLLS,
@@ -68,6 +71,17 @@ def _stop_periodic_tasks() -> None:
     trio.sleep = lambda seconds: sleep(seconds if seconds < 0.1 else math.inf)
 
 
+def _accept_gateways(directory: Path) -> None:
+    """Let a test take the gateway's place. The server verifies the checksums of all other clients."""
+    initialize = LineConversation.__init__
+
+    def initialize_and_mark(self, *arguments, **options) -> None:
+        initialize(self, *arguments, **options)
+        self.is_relayed = (directory / GATEWAY_MARK).exists()
+
+    LineConversation.__init__ = initialize_and_mark
+
+
 def main() -> None:
     """Run the server."""
     directory = Path(sys.argv[1])
@@ -75,6 +89,7 @@ def main() -> None:
     saver.IN_PLACE_US_MAX = 1 << 40  # The counts mustn't depend on the speed of the disk.
     _stop_periodic_tasks()
     import_module("fileserver.cli.fileserver")
+    _accept_gateways(directory)
     _count(directory)
     run("fileserver", "bin/fileserver")
 

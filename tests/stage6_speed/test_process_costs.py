@@ -27,7 +27,7 @@ import trio
 from fileserver.config import load_config
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
 from fileserver.model.keeping.kept import DAY_US
-from tests.stage6_speed.counted_server import counts_of
+from tests.stage6_speed.counted_server import GATEWAY_MARK, counts_of
 from tests.support.accounts import OK, require_sign_in, set_user, signed_in
 from tests.support.clusters import READY_SECONDS, Cluster, eventually, noise
 from tests.support.line_client import LineClient, change, connected
@@ -150,6 +150,10 @@ def counting(directory: Path, nodes: int, **settings: object) -> Iterator[Cluste
 async def clients_of(cluster: Cluster, server_id: int, case: Case) -> AsyncIterator[Clients]:
     """Connect the clients, and create their files."""
     async with AsyncExitStack() as stack:
+        if case.request is s3_put:
+            mark = cluster.directory / GATEWAY_MARK
+            mark.touch()
+            stack.callback(mark.unlink)
         clients = {}
         for number in itertools.islice(_client_numbers, case.clients):
             clients[f"client-{number}"] = await stack.enter_async_context(
