@@ -95,7 +95,9 @@ class ManualBackend:
 
     def upgrade_needed(self, proposal: Proposal) -> Error | None:
         version = self.store.cluster_version
-        return Invalid(Reason.UPGRADING, (SUPPORTED_VERSION, version)) if proposal.is_too_new_for(version) else None
+        return (
+            Invalid(Reason.UPGRADING, (proposal.needed_version, version)) if proposal.is_too_new_for(version) else None
+        )
 
     def administer(self, request: AdminRequest) -> None:
         self.administered.append(request)

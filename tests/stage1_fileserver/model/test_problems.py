@@ -76,6 +76,13 @@ def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], k
     assert problems_of(ServerStatus.parse(HEALTHY | facts)) == [problem], "release 0.4.0 sends no list"
 
 
+def test_a_partial_opt_in_is_not_taken_for_an_old_release(monkeypatch) -> None:
+    monkeypatch.setattr("fileserver.model.problems.RELEASED_VERSION", 3)
+    (problem,) = problems_of(ServerStatus.parse(HEALTHY | versions(3, 4, 3)))
+    assert "is enabled on server 2, but not on servers 1, 3" in str(problem)
+    assert "Unset QUINTET_UNRELEASED" in problem.advice
+
+
 def test_every_kind_has_a_case() -> None:
     assert {kind for _, kind, _ in CASES} == SEVERITIES.keys()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.commands import KEEP_EXPTIME, AddToCounter, CasKeepingExpiry, WriteKeepingExpiry
+from fileserver.model.commands import KEEP_EXPTIME, AddToCounter, CasKeepingExpiry, Fetch, WriteKeepingExpiry
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import TOO_LARGE
 from fileserver.protocol.reply_parser import Counted, ReplyParser
@@ -128,6 +128,12 @@ def test_a_repeated_incr_gets_its_own_number_even_after_a_snapshot():
     assert first.content == b"%d" % LOWEST
     assert repeated == first
     assert run(restored(store.snapshot()), request) == [first]
+
+
+def test_of_other_files_only_the_version_is_remembered():
+    request = once(b"me", 1, propose(Fetch(b"a", 60)))
+    version, _, repeated = run(new_store(), write(b"a", 1000), request, request)
+    assert repeated == version
 
 
 def test_all_three_see_the_earlier_changes_of_their_transaction(client):
