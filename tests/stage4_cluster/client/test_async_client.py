@@ -64,9 +64,13 @@ async def tasks_of(function, count):
 
 @pytest.mark.parametrize(("blocking", "asynchronous"), [(Client, AsyncClient), (Users, AsyncUsers)])
 def test_both_clients_have_the_same_methods(blocking, asynchronous):
+    def parameters(method):
+        text = str(inspect.signature(method).replace(return_annotation=inspect.Signature.empty))
+        return text.replace("AsyncHeldLock", "locking.HeldLock").replace("Awaitable[T]", "T")
+
     def methods(kind):
         public = {name: each for name, each in inspect.getmembers(kind) if not name.startswith("_")}
-        return {name: callable(each) and inspect.signature(each).parameters for name, each in public.items()}
+        return {name: callable(each) and parameters(each) for name, each in public.items()}
 
     theirs = methods(asynchronous)
     theirs.pop("aclose", None)
