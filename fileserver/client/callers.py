@@ -2,9 +2,24 @@
 
 from __future__ import annotations
 
+import inspect
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import suppress
+
+
+def current_job() -> object:
+    """Identify the running job of a ``ThreadPoolExecutor``, or else the thread.
+
+    ``run_in_executor`` runs unrelated jobs in the same thread and context, so only their stack frames tell them apart.
+    """
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_globals.get("__name__") == "concurrent.futures.thread":
+            return frame
+        frame = frame.f_back
+    return threading.current_thread()
 
 
 def current_task() -> object:

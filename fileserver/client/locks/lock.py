@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from fileserver.client.callers import current_job
 from fileserver.client.core.driver import run
 from fileserver.client.errors import ClientError, LockLostError
 from fileserver.client.guesses.unused_locks import NeedsBlock
@@ -121,14 +122,14 @@ class Lock(NeedsBlock):
     def __enter__(self) -> HeldLock:
         self._was_used = True
         contender = self._new_contender()
-        thread = threading.current_thread()
-        refuse_reentry(thread, contender)
+        owner = current_job()
+        refuse_reentry(owner, contender)
         holding = None
         try:
             holding = run(contender.acquire())
             if holding is None or contender.is_stopped:
                 raise ClientError("the client was closed during the wait for the lock")
-            record_owner(thread, holding)
+            record_owner(owner, holding)
             held = HeldLock(holding)
             self._blocks.add(threading.get_ident(), held)
         except BaseException:  # The block won't begin, so nothing else would stop the renewals.

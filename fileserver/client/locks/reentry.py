@@ -16,7 +16,7 @@ from fileserver.client.locks.holding import Holding
 
 class _Acquired(NamedTuple):
     owner: object
-    """The thread or task. A new task inherits the context, but not the lock."""
+    """The thread, executor job or task. A new task inherits the context, but not the lock."""
     holding: Holding
 
 

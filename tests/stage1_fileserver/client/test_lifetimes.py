@@ -355,6 +355,24 @@ def test_requests_on_one_pooled_thread_wait_for_each_other(client, name):
         second.result(LONG).release()
 
 
+def test_jobs_of_an_executor_wait_for_each_other(client, name):
+    with ThreadPoolExecutor(1) as pool:
+        first, second = (pool.submit(client.lock(name).__enter__) for _ in range(2))
+        while not client.list(f"{name}.waiting-"):
+            assert not second.done(), second.exception()
+        first.result().release()
+        second.result(LONG).release()
+
+
+def test_one_job_of_an_executor_cannot_reenter_its_lock(client, name, threads):
+    def job():
+        with client.lock(name), pytest.raises(RuntimeError, match="reentrant"):
+            client.lock(name).__enter__()
+
+    with client:  # Closing it ends a deadlock.
+        threads.submit(job).result(LONG)
+
+
 # Signals and cancellation
 
 
