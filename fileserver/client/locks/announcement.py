@@ -6,12 +6,15 @@ from typing import Final
 
 from fileserver.client.core.driver import run
 from fileserver.client.core.session import Session
+from fileserver.client.guesses.unused_locks import NeedsBlock
 from fileserver.client.locks.announcer import Announcer
 from fileserver.client.locks.contender import Terms
 
 
-class _Announcement:
+class _Announcement(NeedsBlock):
     """Runs a new announcer for each block."""
+
+    _unused_warning = "an announcement was created but never started"
 
     def __init__(self, session: Session, terms: Terms) -> None:
         self._session: Final = session
@@ -19,6 +22,7 @@ class _Announcement:
         self._announcer: Announcer | None = None
 
     async def _begin(self) -> None:
+        self._was_used = True
         if self._announcer is not None:
             raise RuntimeError("this announcement has already begun, here or before a fork: call announce() again")
         self._announcer = Announcer(self._session, self._terms)

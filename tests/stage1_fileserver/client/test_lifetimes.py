@@ -110,6 +110,15 @@ def interrupted():
         yield
 
 
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_only_an_announcement_without_a_block_is_reported(kind, client, servers, name, caplog):
+    with client.announce(name, "here"):
+        pass
+    assert "announcement" not in caplog.text
+    kind(servers).announce(name, "here")
+    assert "an announcement was created but never started" in caplog.text
+
+
 # Forks
 
 
