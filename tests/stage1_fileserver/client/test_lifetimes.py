@@ -122,6 +122,50 @@ def test_only_an_announcement_without_a_block_is_reported(kind, client, servers,
 # Forks
 
 
+def test_a_child_leaves_the_term_and_announcement_to_its_parent(client, name):
+    def child(term):
+        with pytest.raises(LockLostError, match="fork"), client.transaction(lock=term) as transaction:
+            transaction.write(f"{name}result", "child")
+        with refused_after_fork():
+            announcement.__enter__()
+        announcement.__exit__(None, None, None)
+        assert client.campaign(f"{name}other", "child", lambda own: own.is_held)
+        client.close()
+
+    def lead(term):
+        in_child(partial(child, term))
+        with client.transaction(lock=term) as transaction:
+            transaction.cas(f"{name}result", 0, "parent")
+
+    announcement = client.announce(f"{name}service", "here")
+    with announcement:
+        client.campaign(name, "parent", lead)
+        client.close()
+        assert client.exists(f"{name}service")
+
+
+def test_an_async_child_leaves_the_term_and_announcement_to_its_parent(run_async, name):
+    async def main(client):
+        async def child(term):
+            with pytest.raises(LockLostError, match="fork"):
+                async with client.transaction(lock=term) as transaction:
+                    transaction.write(f"{name}result", "child")
+            await announcement.__aexit__(None, None, None)
+            await client.close()
+
+        async def lead(term):
+            await anyio.to_thread.run_sync(in_child, lambda: asyncio.run(child(term)))
+            async with client.transaction(lock=term) as transaction:
+                transaction.cas(f"{name}result", 0, "parent")
+
+        announcement = client.announce(f"{name}service", "here")
+        async with announcement:
+            await client.campaign(name, "parent", lead)
+            assert await client.exists(f"{name}service")
+
+    run_async(main)
+
+
 @pytest.mark.parametrize("read", [lambda m, k: m[k], lambda m, k: m.get(k), lambda m, k: dict(m.items())[k]])
 def test_a_mirror_is_current_in_children_and_grandchildren(client, name, read):
     def descend(generations):
