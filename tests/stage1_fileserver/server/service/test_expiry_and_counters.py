@@ -132,7 +132,7 @@ def test_a_repeated_incr_gets_its_own_number_even_after_a_snapshot():
 
 def test_of_other_files_only_the_version_is_remembered():
     request = once(b"me", 1, propose(Fetch(b"a", 60)))
-    version, _, repeated = run(new_store(), write(b"a", 1000), request, request)
+    version, _, repeated = run(new_store(), write(b"a", bytes(1000)), request, request)
     assert repeated == version
 
 
