@@ -90,7 +90,7 @@ class Session:
         self.timeout_seconds: Final = timeout_seconds
         self.name: Final = name
         self.held_locks: Final[dict[bytes, int]] = {}
-        """The version of each lock that this client holds, so that it doesn't overwrite one by mistake."""
+        """The version of each lock or announcement of this client, so that it doesn't overwrite one by mistake."""
         self._author: Final = Author(name) if name else None
         self._retry: Final = retry
         self._patience: Final = Patience()

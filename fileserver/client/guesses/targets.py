@@ -22,7 +22,8 @@ def lock_error(name: bytes) -> BadRequestError:
     text = name.decode()
     error = BadRequestError(
         f"{text} is the file of a held lock, election or announcement, so it can't store data: "
-        f"use two different names, such as lock({text + '.lock'!r}) for the data in {text!r}"
+        f"use two different names, such as lock({text + '.lock'!r}) for the data in {text!r}. "
+        "To change an announcement, call announce() again"
     )
     error.name = text
     return error

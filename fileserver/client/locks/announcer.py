@@ -65,7 +65,7 @@ class Announcer:
         write = Write(self._name, self._content, self._seconds, self._attributes)
         try:
             self._schedule_renewal()
-            self._version = expect(int, await self._session.call(Proposal((write,))))
+            self._set_version(expect(int, await self._session.call(Proposal((write,)))))
             if self._driver.lease_time() >= self._renew_at:  # After a slow reply, the file may have expired already.
                 await self._refresh()
             self._task = self._driver.spawn(self._keep, f"announcement {self._name.decode()}")
@@ -83,6 +83,7 @@ class Announcer:
         with self._driver.shield():
             if self._task is not None and self._home == self._driver.home():
                 await self._end_task(self._task)
+            self._set_version(0)
             with suppress(ClientError):
                 file = await self._look_up()
                 if file is not None and self._owns(file):
@@ -138,7 +139,7 @@ class Announcer:
 
     async def _restore(self) -> None:
         """Write the file again, unless somebody else's has replaced it."""
-        self._version = 0
+        self._set_version(0)
         file = await self._look_up()
         if self._is_stopped:
             return
@@ -147,7 +148,16 @@ class Announcer:
             return
         if_version = 0 if file is None else file.version
         cas = Cas(self._name, self._content, if_version, self._seconds, self._attributes)
-        self._version = expect(int, await self._send(Proposal((cas,))))
+        self._set_version(expect(int, await self._send(Proposal((cas,)))))
+
+    def _set_version(self, version: int) -> None:
+        """Record the version, and protect it from this client's writes, which would outlive the process."""
+        held_locks = self._session.held_locks
+        if version:
+            held_locks[self._name] = version
+        elif held_locks.get(self._name) == self._version:
+            held_locks.pop(self._name, None)
+        self._version = version
 
     def _owns(self, file: File) -> bool:
         return self._owner in file.attributes

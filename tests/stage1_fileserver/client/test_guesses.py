@@ -141,3 +141,12 @@ def test_a_lock_without_a_block_is_reported(servers, caplog):
         caplog.clear()
         client.lock("a")
     assert "never acquired" in caplog.text
+
+
+def test_a_write_does_not_make_an_announcement_permanent(client):
+    with client.announce("a", "idle"):
+        with pytest.raises(BadRequestError, match=r"announce\(\) again"):
+            client.write("a", b"busy")
+        assert client.read("a").content == b"idle"
+    assert not client.exists("a")
+    client.write("a", "free again")

@@ -99,11 +99,12 @@ def test_an_announcement_replaces_its_predecessor_and_is_an_ordinary_file(client
         assert next(watch).what == "delete"
 
 
-def test_an_announcement_is_restored(client):
+def test_an_announcement_is_restored(client, servers):
     with client.announce("a", "here", lease_seconds=1):
         client.delete("a")
         until(lambda: client.exists("a"))
-        client.append("a", " and there")
+        with Client(servers) as other:
+            other.append("a", " and there")
         until(lambda: client.read("a").content == b"here")
     assert not client.exists("a")
 
