@@ -110,6 +110,8 @@ def _check_function(function: object) -> None:
     """Fail now, rather than on the day when this candidate is first elected."""
     if not callable(function):
         raise TypeError(f"campaign needs a function that takes the term, not {type(function).__name__}")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError("a generator would run after the term has ended: pass campaign a function without `yield`")
 
 
 def _is_temporary(error: BaseException) -> bool:

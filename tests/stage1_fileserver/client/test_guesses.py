@@ -150,3 +150,15 @@ def test_a_write_does_not_make_an_announcement_permanent(client):
         assert client.read("a").content == b"idle"
     assert not client.exists("a")
     client.write("a", "free again")
+
+
+def test_a_generator_does_not_lead_after_its_term(client):
+    def lead(term):
+        yield term
+
+    async def lead_async(term):
+        yield term
+
+    for function in lead, lead_async:
+        with pytest.raises(TypeError, match="generator"):
+            client.campaign("leader", "me", function)
