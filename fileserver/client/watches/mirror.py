@@ -15,7 +15,7 @@ from copy import copy
 from typing import Any, Final, TypeVar, overload
 from weakref import WeakValueDictionary
 
-from fileserver.client.arguments import AnyName, Seconds, check_version, check_wait
+from fileserver.client.arguments import AnyName, Seconds, check_version, check_wait, encode_prefix
 from fileserver.client.callers import all_tasks, current_task
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
@@ -46,7 +46,8 @@ class Mirroring:
         self, session: Session, prefix: AnyName, on_update: Callable[[Snapshot], None] = lambda _: None
     ) -> None:
         """``on_update`` gets each new snapshot before it replaces `snapshot`."""
-        self.snapshot = NO_FILES
+        self.key_prefix: Final = encode_prefix(prefix).decode(errors="ignore")  # It may end within a character.
+        self.snapshot = Snapshot(0, {}, {}, 0, prefix=self.key_prefix)
         self.error: Exception | None = None
         """What keeps the mirror from being updated, if that is something other than an unreachable cluster."""
         self._driver: Final = session.driver
@@ -265,7 +266,7 @@ class _MirrorBase(Mapping[str, bytes]):
         if type(name) is str and self._files:
             if (content := self._files.get(name)) is not None:
                 return content
-            if is_escaped(name):
+            if is_escaped(name) and name.startswith(self._core.key_prefix):
                 return default
         return self.snapshot().get(name, default)
 

@@ -11,7 +11,7 @@ from math import isqrt
 from os import PathLike
 from typing import Any, Final
 
-from fileserver.client.arguments import AnyName, name_of
+from fileserver.client.arguments import AnyName, name_of, warn
 from fileserver.client.results import Change
 from fileserver.model.names import stored_name
 
@@ -39,10 +39,16 @@ class Snapshot(Mapping[str, bytes]):
     A name can also be looked up as bytes, as a PurePosixPath, and with its white space unescaped.
     """
 
-    __slots__ = ("_count", "_recent", "_shared", "revision", "version")
+    __slots__ = ("_count", "_prefix", "_recent", "_shared", "revision", "version")
 
     def __init__(
-        self, version: int, shared: dict[str, bytes], recent: dict[str, bytes | None], count: int, revision: int = 0
+        self,
+        version: int,
+        shared: dict[str, bytes],
+        recent: dict[str, bytes | None],
+        count: int,
+        revision: int = 0,
+        prefix: str = "",
     ) -> None:
         """``recent`` overrides ``shared``, with None for a file that is gone. Together they have ``count`` files."""
         self.version: Final = version
@@ -52,6 +58,7 @@ class Snapshot(Mapping[str, bytes]):
         self._shared: Final = shared
         self._recent: Final = recent
         self._count: Final = count
+        self._prefix: Final = prefix
 
     def __repr__(self) -> str:
         return f"<Snapshot of {len(self)} files at version {self.version}>"
@@ -62,8 +69,16 @@ class Snapshot(Mapping[str, bytes]):
         if content is None:
             if (stored := _escaped(text)) != text:
                 return self[stored]
+            if isinstance(text, str) and not text.startswith(self._prefix):
+                self._warn_if_relative(text)
             raise KeyError(name)
         return content
+
+    def _warn_if_relative(self, name: str) -> None:
+        """Warn of a name that lacks the prefix, since ``get`` would return its default for an existing file."""
+        for full_name in self._prefix + name, f"{self._prefix}/{name}":
+            if self._recent.get(full_name, self._shared.get(full_name)) is not None:
+                warn(f"a mirror's keys are full names: look up {full_name!r} instead of {name!r}")
 
     def __len__(self) -> int:
         return self._count
@@ -97,13 +112,13 @@ class Snapshot(Mapping[str, bytes]):
         if base is not self:
             files = {name: content for name, content in contents.items() if content is not None}
             if files != self._merged():
-                return Snapshot(version, files, {}, len(files), self.revision + 1)
+                return Snapshot(version, files, {}, len(files), self.revision + 1, self._prefix)
         else:
             differences = {name: content for name, content in contents.items() if content != self.get(name)}
             if differences:
                 return self._with_differences(differences, version)
         # No file has changed. Sharing `_recent` tells `has_changed_since` so.
-        return Snapshot(version, self._shared, self._recent, self._count, self.revision)
+        return Snapshot(version, self._shared, self._recent, self._count, self.revision, self._prefix)
 
     def _with_differences(self, differences: dict[str, bytes | None], version: int) -> Snapshot:
         count = self._count
@@ -112,9 +127,9 @@ class Snapshot(Mapping[str, bytes]):
                 count -= 1
             elif name not in self:
                 count += 1
-        result = Snapshot(version, self._shared, self._recent | differences, count, self.revision + 1)
+        result = Snapshot(version, self._shared, self._recent | differences, count, self.revision + 1, self._prefix)
         if len(result._recent) > 2 * isqrt(count):
-            return Snapshot(version, result._merged(), {}, count, result.revision)
+            return Snapshot(version, result._merged(), {}, count, result.revision, self._prefix)
         return result
 
     def bring_up_to_date(self, files: dict[str, bytes], earlier: Snapshot) -> dict[str, bytes]:

@@ -162,3 +162,13 @@ def test_a_generator_does_not_lead_after_its_term(client):
     for function in lead, lead_async:
         with pytest.raises(TypeError, match="generator"):
             client.campaign("leader", "me", function)
+
+
+def test_a_relative_key_of_a_mirror_is_reported(servers):
+    with Client(servers) as client:
+        client.write("app/port", "80")
+        with client.mirror("app/") as mirror:
+            for files in mirror, mirror.snapshot():
+                with pytest.warns(UserWarning, match="look up 'app/port'"):
+                    assert files.get("port") is None
+        client.delete("app/port")
