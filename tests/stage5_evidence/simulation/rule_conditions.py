@@ -85,7 +85,7 @@ CONDITIONS = (
     Conditions(
         10,
         f"{_ONLY_PLAIN} memcached=10 big=1 clients=1 think-us=1000000 weights=1,0,0,0,0,0,0",
-        ("command.staging", "_staged", "STAGING_LOST", "proposal.staged"),
+        ("_staged", "STAGING_LOST", "proposal.staged"),
     ),
     Conditions(20, f"{_THREE} faults=pause,partition insistent=1 patience-us=1000000 clients=4", ("number < last",)),
     Conditions(15, f"{_THREE} delay-us-max=50000 keepers=6 clients=4 folders=0.6 files=1", ("_ends_lifecycle",)),
@@ -102,7 +102,8 @@ CONDITIONS = (
 EXCUSED = (
     "timeline: if self.is_current",  # Its result reports a violation.
     # A server would have to pause for 20 seconds between the last piece of a value and the proposal that copies it.
-    "model: unless (session, command.staging) in self._staged",
+    "model: unless key in self._staged",
+    "model: if steps is None",  # The same, for the proposal that uses the value.
     # A blob has to be removed, and asked about again, in the middle of one entry. No conditions make that likely.
     "blobs: if blob_id in self._freed_by_next",
 )
