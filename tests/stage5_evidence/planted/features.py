@@ -174,6 +174,7 @@ class ResultsLoseTheirType(ApplicationBug):
     """A client loses its connection when the result of its incr arrives in a snapshot."""
 
     conditions = "faults=one-way clients=1 users=0 memcached=6 think-us=100000 snapshot-log-bytes=70 segment-bytes=500"
+    crashes_with = ("TypeError",)  # If the next snapshot meets the untyped result before its client does.
     Application = _PlainResults
 
 
