@@ -30,6 +30,7 @@ from fileserver.client.selection.paths import (
 from fileserver.client.sync.checksums import FASTEST, Digests
 from fileserver.client.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
 from fileserver.client.sync.local import LocalFile
+from fileserver.client.sync.losses import Losses
 from fileserver.client.sync.parallel import SMALL_BYTES, for_each
 from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
@@ -58,6 +59,7 @@ class Get:
         self.target: Final = Target(transfer.directory, transfer.report.warn, may_unlock=has_folders)
         self._transfer = transfer
         self._follows: Final = follows
+        self._losses: Final = Losses(transfer)
         self._known: dict[bytes, tuple[RemoteFile, LocalFile | None]] = {}
         """Pairs that were found to be the same. Later runs needn't read them again."""
         self._last_files: dict[bytes, list[RemoteFile]] = {}
@@ -93,12 +95,14 @@ class Get:
         for note in skipping_notes(remote.unknown):
             transfer.report.warn(note)
         await self._check_sources(remote)
+        if self._follows and transfer.rules.deletes:
+            await self._losses.update(remote)
         self._known = {path: pair for path, pair in self._known.items() if path in remote.files}
         transfer.report_skipped({path: kind for path, kind in remote.skipped.items() if path not in self._skipped})
         self._skipped = remote.skipped.keys()
         attempt = _Attempt(transfer, self.target, self._known)
         try:
-            await attempt.run(remote, partial)
+            await attempt.run(remote, partial, self._losses.paths)
         finally:
             self.has_changed |= attempt.has_changed
             self.target.tidy()
@@ -167,7 +171,7 @@ class _Attempt:
         self._links: Final[dict[bytes, bytes]] = {}
         """The targets of links that are yet to be made."""
 
-    async def run(self, remote: RemoteTree, partial: set[bytes]) -> None:
+    async def run(self, remote: RemoteTree, partial: set[bytes], lost: set[bytes]) -> None:
         transfer = self._transfer
         # A folder exists even if all of its files are left out, but then it displaces no file of the same name.
         folders = parents_of([*remote.skipped, *remote.excluded]) - {b""}
@@ -182,7 +186,7 @@ class _Attempt:
         if b"" not in transfer.roots:
             directories.discard(b"")
         wanted = self._remote.keys() | directories
-        protected = self._scan(remote)
+        protected = self._scan(remote, lost)
         self._adopt_spellings(wanted)
         extra = [path for path in self._local if path and path not in wanted and path not in protected]
         for root in sorted(partial):
@@ -246,7 +250,7 @@ class _Attempt:
             return f"it is a symbolic link, but its target has {file.size_bytes:,} bytes"
         return None
 
-    def _scan(self, remote: RemoteTree) -> set[bytes]:
+    def _scan(self, remote: RemoteTree, lost: set[bytes]) -> set[bytes]:
         """List the local files, and return those that mustn't be deleted."""
         transfer = self._transfer
         tree = transfer.local_files()
@@ -258,6 +262,7 @@ class _Attempt:
                 transfer.report.failed(path, reason_for(error))
         self._local = tree.files
         kept = tree.excluded | tree.errors.keys() | (tree.files.keys() & remote.skipped.keys())
+        kept |= tree.files.keys() & lost
         if unknown := remote.unknown:
             named = set(unknown.names)
             names = ((path, name_of(transfer.remote_path(path))) for path in tree.files if path)

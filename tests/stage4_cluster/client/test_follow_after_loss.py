@@ -1,0 +1,126 @@
+"""``get --follow --delete`` when its cluster is replaced, rolled back or restored."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from signal import SIGCONT, SIGSTOP
+
+import pytest
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.support.processes import Process
+from tests.support.programs import awaited, invoke
+
+pytestmark = pytest.mark.full
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[testing.Cluster]:
+    monkeypatch.chdir(tmp_path)
+    with testing.cluster() as started:
+        write(started, "old")
+        yield started
+
+
+@pytest.fixture
+def follower(cluster: testing.Cluster) -> Iterator[Process]:
+    """A follower of ``f/``, which appends the local names to ``seen`` after each pass."""
+    command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", cluster.servers[0]]
+    command += ["get", "f/", "out", "--follow", "--delete", "--exec", "echo $(ls out) >> seen"]
+    Path("seen").touch()
+    with Path("errors").open("wb") as errors, Process(command, stderr=errors) as process:
+        names_with("old", process)
+        yield process
+        process.terminate()
+
+
+def write(cluster: testing.Cluster, *names: str) -> None:
+    with Client(cluster.servers) as client:
+        for name in names:
+            client.write(f"f/{name}", name)
+
+
+def names_with(name: str, follower: Process) -> set[str]:
+    """Return the local names after the pass that has downloaded a file."""
+    awaited(lambda: name in Path("seen").read_text().split(), follower)
+    return set(Path("seen").read_text().splitlines()[-1].split())
+
+
+@contextmanager
+def paused(process: Process) -> Iterator[None]:
+    process.send_signal(SIGSTOP)
+    try:
+        yield
+    finally:
+        process.send_signal(SIGCONT)
+
+
+def replace_disk(cluster: testing.Cluster, image: Path) -> None:
+    cluster.stop()
+    shutil.rmtree(cluster.directory / "server-1")
+    shutil.copytree(image, cluster.directory / "server-1")
+    cluster.restart()
+
+
+def erase_disk(cluster: testing.Cluster) -> None:
+    Path("empty").mkdir()
+    replace_disk(cluster, Path("empty"))
+
+
+def test_the_first_write_to_a_new_cluster_deletes_no_local_file(cluster: testing.Cluster, follower: Process) -> None:
+    with paused(follower):
+        erase_disk(cluster)
+        write(cluster, "first")
+    assert names_with("first", follower) == {"old", "first"}
+    write(cluster, "second")
+    assert names_with("second", follower) == {"old", "first", "second"}
+    assert Path("errors").read_text().count("f/old have vanished without being deleted") == 1
+
+    write(cluster, "old", "third")
+    names_with("third", follower)
+    with Client(cluster.servers) as client:
+        client.rename("f/old", "f/moved")
+    assert "old" not in names_with("moved", follower), "a file that has reappeared can be deleted again"
+
+
+@pytest.mark.parametrize("later_writes", [1, 10], ids=["lower version", "reused versions"])
+def test_a_rollback_deletes_no_local_file(cluster: testing.Cluster, follower: Process, later_writes: int) -> None:
+    cluster.stop()
+    shutil.copytree(cluster.directory / "server-1", "image")
+    cluster.restart()
+    write(cluster, "old", "old", "recent")
+    names_with("recent", follower)
+    with paused(follower):
+        replace_disk(cluster, Path("image"))
+        write(cluster, *["later"] * later_writes)
+    assert names_with("later", follower) == {"old", "recent", "later"}
+
+
+def test_a_restored_cluster_is_followed(cluster: testing.Cluster, follower: Process) -> None:
+    assert invoke("fs", "--servers", cluster.servers[0], "backup", "saved").returncode == 0
+    write(cluster, "recent")
+    names_with("recent", follower)
+    with paused(follower):
+        erase_disk(cluster)
+        assert invoke("fs", "--servers", cluster.servers[0], "restore", "saved").returncode == 0
+        write(cluster, "later")
+    assert names_with("later", follower) == {"old", "later"}
+
+
+def test_no_kind_of_removal_is_mistaken_for_a_loss(cluster: testing.Cluster, follower: Process) -> None:
+    write(cluster, "purged", "expired", "moved/a b", "deleted/a", "last")
+    names_with("last", follower)
+    with paused(follower), Client(cluster.servers) as client:
+        client.touch("f/expired", 1)
+        client.delete("f/purged")
+        client.purge("f/purged")
+        client.rename_all("f/moved/", "elsewhere/")
+        client.delete_all("f/deleted/")
+        awaited(lambda: not client.list("f/expired"), follower)
+        client.rename("f/last", "f/renamed")
+    assert names_with("renamed", follower) == {"old", "renamed"}
