@@ -13,7 +13,8 @@ from fileserver.backup.archive import ArchiveWriter, BadBackup
 from fileserver.backup.dumps import DumpedFiles, Interrupted, dump_of
 from fileserver.backup.progress import Progress
 from fileserver.backup.restoring import check
-from fileserver.client import BadRequestError, Client, UnsupportedError
+from fileserver.backup.sources import opened
+from fileserver.client import BadRequestError, Client, ProtocolError, UnsupportedError
 from fileserver.client.session import run
 from fileserver.host.durable_file import new_file
 from fileserver.model import queries
@@ -69,10 +70,29 @@ def save_to_file(
     """Like `save`, but the file appears only when it is complete. An earlier backup that is needed gets renamed."""
     with new_file(path, replace=replace) as file:
         dump = save(client, file, progress, query)
-        if _may_have_more(path, dump):
-            kept = path.rename(path.with_name(f"{path.name}.before-{dump.head.version}"))
+        if _is_ahead(path, dump) or _may_have_more(path, dump):
+            kept = path.rename(_unused_path(f"{path}.before-{dump.head.version}"))
             warn(f"the earlier backup may have files that this one lacks, so it is kept as {kept}")
     return dump
+
+
+def _unused_path(wanted: str) -> str:
+    """Return the path, with a number appended if it is taken. New and rolled-back clusters repeat versions."""
+    path = wanted
+    number = 1
+    while os.path.lexists(path):
+        number += 1
+        path = f"{wanted}.{number}"
+    return path
+
+
+def _is_ahead(earlier: Path, dump: DumpedFiles) -> bool:
+    """Return whether an earlier backup has a higher version, which means that the cluster is new or was rolled back."""
+    try:
+        with opened(earlier, is_read_once=True) as source:
+            return source.outline().head.version > dump.head.version
+    except (OSError, BadBackup, ProtocolError):
+        return False
 
 
 def _may_have_more(earlier: Path, dump: DumpedFiles) -> bool:

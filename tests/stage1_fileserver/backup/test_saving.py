@@ -114,3 +114,20 @@ async def test_an_earlier_backup_survives_if_it_has_more(tmp_path: Path, old: by
         *["backup.before-2"] * is_kept,
     ]
     assert len(warnings) == is_kept
+
+
+async def test_each_backup_with_a_higher_version_than_the_cluster_survives(tmp_path: Path) -> None:
+    path = trio.Path(tmp_path, "backup")
+    await path.write_bytes(b"not a backup")
+    saved = {}
+    warnings: list[str] = []
+    for version in 9, 2, 3, 2:
+        async with scripted(Script(b"DUMP %d 1\r\n%bEND\r\n" % (version, FILE))) as servers:
+            with Client(servers, timeout_seconds=10) as client:
+                await in_thread(
+                    partial(save_to_file, client, Path(path), Count(), EVERYTHING, warnings.append, replace=True)
+                )
+        saved[version] = await path.read_bytes()
+    found = {each.name: await each.read_bytes() for each in await path.parent.iterdir()}
+    assert found == {"backup": saved[2], "backup.before-2": saved[9], "backup.before-2.2": saved[3]}
+    assert len(warnings) == 2
