@@ -425,8 +425,11 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
     for _ in range(2):
         assert fs(cluster, "backup", "--overwrite", str(nightly))[0] == 5
         assert kept_beside(nightly) == [complete]
-    assert fs(copied, "backup", str(piped), "--overwrite")[0] == 0
+    assert fs(restored, "backup", str(piped), "--overwrite")[0] == 0
     assert not kept_beside(piped)
+    ahead = piped.read_bytes()
+    assert fs(copied, "backup", str(piped), "--overwrite")[0] == 0
+    assert kept_beside(piped) == [ahead], "the copy is another cluster, with a lower version"
 
     assert fs(cluster, *into)[0] == 0, "the previous backup has the lost content"
     whole = (tmp_path / "series/latest").resolve()
