@@ -80,13 +80,18 @@ class TlsAcceptor:
         self._left: Final = trio.lowlevel.ParkingLot()
         self._last_failure = ("", "")
 
-    def welcome(self, client: socket.socket, listener_fd: int, address: str) -> None:
-        """Take over the socket of a new client, which counts towards the limit of ``address``."""
+    def welcome(
+        self, client: socket.socket, listener_fd: int, address: str, silent_seconds_max: float = math.inf
+    ) -> None:
+        """Take over the socket of a new client, which counts towards the limit of ``address``.
+
+        ``silent_seconds_max`` shortens the wait for its first byte.
+        """
         if self._waiting_room is None:
             client.close()
             return
         self.waiting[client.fileno()] = address
-        self._waiting_room.start(self._waiting_room.receive, client, listener_fd)
+        self._waiting_room.start(self._waiting_room.receive, client, listener_fd, silent_seconds_max)
 
     def refuse(self, client: socket.socket, listener_fd: int, reply: bytes) -> bool:
         """Take over a client that is over a limit, and send it the reply after a handshake.
@@ -181,12 +186,14 @@ class _WaitingRoom:
         """Send everybody away."""
         self._nursery.cancel_scope.cancel()
 
-    async def receive(self, client: socket.socket, listener_fd: int) -> None:
+    async def receive(self, client: socket.socket, listener_fd: int, silent_seconds_max: float) -> None:
         """Take over the socket of a new client, find out whether it uses TLS, and if so, shake hands."""
         port = self._ports[listener_fd]
         why_not = ""
+        if not port.allow_plain:
+            silent_seconds_max = min(silent_seconds_max, HANDSHAKE_SECONDS)
         try:
-            if await self._uses_tls(client, math.inf if port.allow_plain else HANDSHAKE_SECONDS):
+            if await self._uses_tls(client, silent_seconds_max):
                 encrypted = await shake_hands(client, port.context, patience_seconds=HANDSHAKE_SECONDS)
                 self._leave(encrypted, listener_fd, None, "")
                 return

@@ -15,6 +15,7 @@ way finds that as the reply, and knows that the request was not executed.
 from __future__ import annotations
 
 import logging
+import math
 import socket
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
@@ -29,6 +30,7 @@ from fileserver.host.ports.tls_acceptor import TlsAcceptor, TlsPort, user_of
 from fileserver.model.errors import Busy, Error, NotApplied, Reason
 from fileserver.model.users import BY_CERTIFICATE, Author
 from fileserver.protocol.replies import encode_error
+from fileserver.server.frontends import reserved
 from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.line import LineConversation
@@ -48,7 +50,6 @@ LAST_LINGER_SECONDS: Final = 0.1
 STOPPING: Final = NotApplied(Reason.STOPPING)
 
 _NO_PORT: Final = -1
-_RETRY_SECONDS: Final = 5
 
 NewConversation: TypeAlias = Callable[[Service, Callable[[], None], str, int], Conversation[Any]]
 """Starts a conversation; it has the parameters of `LineConversation`."""
@@ -83,6 +84,7 @@ class ClientLoop:
         self._poller: Final = loop.poller
         self._now = 0.0  # When sockets were last served.
         self._connections: Final[dict[int, SocketConnection]] = {}
+        self._reserved: Final[dict[int, reserved.ReservedConversation]] = {}  # Those beyond the limit.
         self._updated: Final[deque[int]] = deque()  # The descriptors that `_flush` has to look at.
         self._listeners: Final = Listeners([*listeners, *chain.from_iterable(others.values())], self._welcome)
         self._acceptor: Final = TlsAcceptor(tls or {}, self._let_in)
@@ -273,7 +275,8 @@ class ClientLoop:
         except OSError:  # Either it isn't a TCP socket, or the client has disconnected, which `recv` will tell.
             pass
         if listener_fd in self._acceptor.ports:
-            self._acceptor.welcome(client, listener_fd, address)
+            silent_seconds_max = reserved.SILENT_SECONDS_MAX if self._is_full else math.inf
+            self._acceptor.welcome(client, listener_fd, address, silent_seconds_max)
         else:
             self._add(client, listener_fd)
 
@@ -293,17 +296,47 @@ class ClientLoop:
         """Refuse a new client if there are too many connections."""
         client.setblocking(False)
         self._now = self._loop.now_us() / 1e6
-        count = len(self._connections) + len(self._acceptor.waiting)
+        count = self._ordinary_count()
         was_full = self._is_full
         self._is_full = count >= self._limits.max_connections
-        if self._is_full:
-            if not was_full:
-                _log.warning("too many connections: refusing new ones", extra={"connections": count})
-            self._refuse(client, listener_fd, Reason.TOO_MANY_CONNECTIONS)
-        return self._is_full
+        if not self._is_full:
+            return False
+        if not was_full:
+            _log.warning("too many connections: refusing new ones", extra={"connections": count})
+        if self._is_client_port(listener_fd) and reserved.is_local(client) and self._free_reserved_slot():
+            return False
+        self._refuse(client, listener_fd, Reason.TOO_MANY_CONNECTIONS)
+        return True
+
+    def _ordinary_count(self) -> int:
+        """Return how many connections count towards the limit, including those that await a handshake."""
+        return len(self._connections) - len(self._reserved) + len(self._acceptor.waiting)
+
+    def _is_client_port(self, listener_fd: int) -> bool:
+        return listener_fd != _NO_PORT and listener_fd not in self._protocols
+
+    def _free_reserved_slot(self) -> bool:
+        """Return whether another reserved connection fits, if necessary after closing the least active one."""
+        count = len(self._connections) + len(self._acceptor.waiting)
+        if count < self._limits.max_connections + self._limits.reserved_connections:
+            return True
+        if not self._reserved:
+            return False
+
+        def activity(fd: int) -> tuple[bool, float]:
+            conversation = self._reserved[fd]
+            is_in_use = conversation.has_asked and not conversation.output.is_closed
+            return is_in_use, self._connections[fd].received_at
+
+        evicted = self._connections[min(self._reserved, key=activity)]
+        self._reserved[evicted.fd].refuse()
+        self._flush()
+        if evicted.fd in self._connections:  # There is no descriptor to spare for lingering.
+            self._drop(evicted)
+        return True
 
     def _refuse(self, client: socket.socket, listener_fd: int, reason: Reason) -> None:
-        reply = encode_error(Busy(reason, retry_seconds=_RETRY_SECONDS))
+        reply = encode_error(Busy(reason, retry_seconds=reserved.RETRY_SECONDS))
         if not self._acceptor.refuse(client, listener_fd, reply):
             self._refused.refuse(client, self._now, reply)
 
@@ -320,6 +353,9 @@ class ClientLoop:
     def _add(self, client: ClientSocket, listener_fd: int, user: bytes = b"", address: str = "") -> SocketConnection:
         """Begin to serve a client. ``user`` is the name in its certificate."""
         new_conversation = self._protocols.get(listener_fd, LineConversation)
+        is_beyond_limit = self._ordinary_count() >= self._limits.max_connections
+        if is_beyond_limit and self._is_client_port(listener_fd):
+            new_conversation = reserved.ReservedConversation
 
         def converse(notify: Callable[[], None]) -> Conversation[Any]:
             return new_conversation(self.service, notify, address or address_of(client), self._limits.max_file_bytes)
@@ -333,6 +369,8 @@ class ClientLoop:
             client.close()
             raise
         self._connections[connection.fd] = connection
+        if isinstance(connection.conversation, reserved.ReservedConversation):
+            self._reserved[connection.fd] = connection.conversation
         if self._limits.connections_per_address and (address := other_machine(client)):
             connection.counted_address = address
             self._from_address[address] += 1
@@ -360,6 +398,7 @@ class ClientLoop:
         connection.conversation.lose()
         self._poller.unregister(connection.fd)
         del self._connections[connection.fd]
+        self._reserved.pop(connection.fd, None)
         if connection.counted_address:
             self._from_address[connection.counted_address] -= 1
             if not self._from_address[connection.counted_address]:
@@ -394,6 +433,9 @@ class ClientLoop:
                         self._drop(connection)
                 elif connection.has_stalled(limits, now):
                     conversation.end_stalled(limits.request_progress_timeout_seconds)
+            for fd, waiting in self._reserved.items():
+                if not waiting.has_asked and now - self._connections[fd].received_at > reserved.SILENT_SECONDS_MAX:
+                    waiting.refuse()
             service.tick()
             self._refused.close(now - LINGER_SECONDS)
             self._flush()

@@ -43,6 +43,8 @@ class Limits:
     staging_memory_bytes: int = STAGING_MEMORY_BYTES
     """How much memory content may take before it is in a file (``service.uploads.staging_memory``)."""
     max_connections: int = attrs.field(factory=max_connections_default)
+    reserved_connections: int = 8
+    """How many more there may be for operators on this machine. They use the server's share of `FILES_RESERVED`."""
     connections_per_address: int = 0
     """How many connections there may be from each other machine; 0 for any number."""
     sign_in_seconds: float = 30.0

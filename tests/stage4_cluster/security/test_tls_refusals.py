@@ -87,3 +87,22 @@ async def test_connections_count_towards_the_limit_before_their_handshake(
         assert is_served("127.0.0.3")
         first.close()
         await eventually("there is room again", partial(trio.to_thread.run_sync, is_served, "127.0.0.2"))
+
+
+@pytest.mark.slow
+async def test_the_operator_gets_through_at_the_connection_limit(make_cluster: MakeCluster, certificates: Path) -> None:
+    cluster = make_cluster(1, tls=settings(certificates))
+    cluster.prefix = ("prlimit", "--nofile=420:420")
+    cluster.tls = context = client_context(TlsFiles(ca=certificates / "ca.pem"))
+    await cluster.start()
+    address = ("127.0.0.1", cluster.port(1))
+    fs = partial(invoke, "fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "--ca", certificates / "ca.pem")
+    with ExitStack() as stack:
+        for _ in range(120):
+            stack.enter_context(context.wrap_socket(socket.create_connection(address, 30), server_hostname=address[0]))
+        for _ in range(20):
+            stack.enter_context(socket.create_connection(address, 30))
+        assert fs("health", "--wait", "20s").returncode == 0
+        assert fs("members").returncode == 0
+        assert b"at 127.0.0.1 holds 10" in fs("top").stderr
+        assert b"too many connections" in fs("--timeout", "1", "write", "a", "b").stderr

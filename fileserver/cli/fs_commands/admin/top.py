@@ -14,7 +14,7 @@ from fileserver.cli.common import ended_as_by_interrupt, warn
 from fileserver.cli.fs_commands.admin.top_table import screen_of
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.terminal import is_terminal
+from fileserver.cli.terminal import is_terminal, visible
 from fileserver.cli.units import Duration
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.operating.members import Members
@@ -25,6 +25,8 @@ from fileserver.model.answers import Status
 from fileserver.model.status import ServerStatus
 
 ANSWER_SECONDS: Final = 3.0
+MANY_CONNECTIONS: Final = 100
+"""A client with this many is pointed out even if it is idle, since it may be leaking them."""
 _HOME: Final = "\x1b[H\x1b[J"
 
 
@@ -55,14 +57,17 @@ def top(
         members = _members(cluster, client, stack)
         while True:
             picture = _ask(members)
+            notes = _notes(picture)
             if not with_idle:
                 picture["clients"] = [*filter(is_active, picture["clients"])]
             if is_live:
                 size = shutil.get_terminal_size()
-                print(_HOME + "\n".join(screen_of(picture, only, size)), end="")
+                print(_HOME + "\n".join(screen_of(picture, only, size, notes)), end="")
             else:
                 for each in picture["missing"]:
                     warn(f"server {each['server']} is left out: {each['why']}")
+                for note in notes:
+                    warn(note)
                 if as_json:
                     for line in picture[only or "clients"]:
                         print_json(**line)
@@ -72,6 +77,15 @@ def top(
             if not repeats:
                 return
             time.sleep(interval or 2)
+
+
+def _notes(picture: Fields) -> list[str]:
+    """Name the client that holds the most connections, if they are suspiciously many."""
+    client = max(picture["clients"], key=lambda each: each["connections"], default=None)
+    if client is None or client["connections"] < MANY_CONNECTIONS:
+        return []
+    who = client["user"] or client["name"] or "a client"
+    return [visible(f"{who} at {client['address']} holds {client['connections']:,} {client['protocol']} connections")]
 
 
 def _members(cluster: ClusterAccess, client: Client, stack: ExitStack) -> Members:

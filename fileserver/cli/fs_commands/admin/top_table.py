@@ -54,14 +54,18 @@ _NUMBERS: Final = frozenset({"requests/s", "bytes/s", "refused/s", "watches", "m
 _ROWS_BESIDE_CLIENTS: Final = 10
 
 
-def screen_of(picture: Fields, only: str | None, size: os.terminal_size | None) -> list[str]:
-    """Return the lines for what `combine` has returned. With a size they fit into it, and name missing servers."""
+def screen_of(picture: Fields, only: str | None, size: os.terminal_size | None, notes: Sequence[str] = ()) -> list[str]:
+    """Return the lines for what `combine` has returned.
+
+    With a size they fit into it, and begin with the missing servers and the notes.
+    """
     names = [only] if only else [name for name in _TABLES if name == "clients" or picture[name]]
     first_rows_max = len(picture[only or "clients"])
     other_rows_max = _ROWS_BESIDE_CLIENTS
     lines = []
     if size is not None:
         lines = [visible(f"server {each['server']} is left out: {each['why']}") for each in picture["missing"]]
+        lines += notes
         free_lines = size.lines - len(lines) - 3 * len(names)  # Each table has titles, a remainder and a gap.
         other_rows_max = min(_ROWS_BESIDE_CLIENTS, max(free_lines // 4, 1))
         other_rows = sum(min(len(picture[name]), other_rows_max) for name in names[1:])

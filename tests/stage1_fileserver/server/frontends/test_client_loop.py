@@ -491,7 +491,7 @@ async def test_an_abandoned_upload_leaves_nothing_behind(nursery: trio.Nursery, 
 
 
 async def test_too_many_connections(nursery: trio.Nursery) -> None:
-    server = await start_alone(nursery, Limits(max_connections=2))
+    server = await start_alone(nursery, Limits(max_connections=2, reserved_connections=0))
     clients = [await server.connect() for _ in range(2)]
     for client in clients:
         assert await client.ask(b"read x\r\n")
@@ -502,6 +502,36 @@ async def test_too_many_connections(nursery: trio.Nursery) -> None:
     await clients[0].stream.aclose()
     await server.until(lambda: server.loop.connections == 1)
     assert await (await server.connect()).ask(b"read x\r\n") == b"ERR_FILE_NOT_FOUND\r\n"
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [
+        pytest.param(b"read x\r\n", id="read"),
+        pytest.param(b"write x 1\r\na\r\n", id="write"),
+        pytest.param(b"write x 2000000\r\n%b\r\n" % bytes(2_000_000), id="upload"),
+        pytest.param(b"", id="nothing", marks=pytest.mark.full),
+    ],
+)
+async def test_reserved_connections_are_useless_to_applications(nursery: trio.Nursery, sent: bytes) -> None:
+    server = await start_alone(nursery, Limits(max_connections=0))
+    client = await server.connect()
+    assert await client.ask(sent) == b"ERR_BUSY 5 too many connections\r\n"
+    assert await client.ends()
+    assert server.backend.store.version == 0
+
+
+async def test_a_local_leak_cannot_lock_out_the_operator(nursery: trio.Nursery) -> None:
+    server = await start_alone(nursery, Limits(max_connections=1, reserved_connections=2))
+    leaked = [await server.connect() for _ in range(5)]
+    operator = await server.connect()
+    assert (await operator.ask(b"status\r\n")).startswith(b"STATUS")
+    leaked += [await server.connect() for _ in range(5)]
+    for evicted in leaked[1:-1]:
+        assert await evicted.reply() == b"ERR_BUSY 5 too many connections\r\n"
+    assert server.loop.connections <= 3
+    assert (await operator.ask(b"top\r\n")).startswith(b"STATUS")
+    assert await leaked[0].ask(b"read x\r\n") == b"ERR_FILE_NOT_FOUND\r\n"
 
 
 async def test_clients_of_another_process_count_too(nursery: trio.Nursery) -> None:
@@ -528,7 +558,7 @@ async def test_refused_clients_can_read_why_although_they_send(
 ) -> None:
     """The last few refused connections end without a reset."""
     monkeypatch.setattr(listeners_module, "REFUSED_MAX", 2)
-    server = await start_alone(nursery, Limits(max_connections=0))
+    server = await start_alone(nursery, Limits(max_connections=0, reserved_connections=0))
     with ExitStack() as stack:
         clients = [stack.enter_context(socket.create_connection(("127.0.0.1", server.port))) for _ in range(3)]
         for client in clients:
