@@ -286,3 +286,16 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a has found damaged or missing files within the last hour.
+
+  - name: one disk stalls once, and another rarely completes a flush
+    interval: 15s
+    input_series:
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="disk_hung"}', values: 1 0x10}
+      - {series: 'quintet_problem{job="quintet", instance="b", kind="disk_hung"}', values: 1 1 1 0 0 1 1 1 0 1 1}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuintetDiskHung
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quintet, instance: b}
+            exp_annotations:
+              summary: The disk of b hangs, so that server saves nothing.

@@ -25,6 +25,14 @@ groups:
         annotations:
           summary: Changes are refused, because disks or the memory of a server are full.
 
+      - alert: QuintetDiskHung
+        # A failing disk may complete a flush now and then, which must not reset the alert.
+        expr: max by (job, instance) (max_over_time(quintet_problem{kind="disk_hung"}[1m])) > 0
+        for: 90s
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs, so that server saves nothing."
+
       - alert: QuintetClockSkew
         expr: max by (job, instance) (quintet_problem{kind="clock_skew"}) > 0
         for: 5m
@@ -127,7 +135,7 @@ groups:
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.
         expr: >-
-          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|upgrade_unfinished"}) > 0
+          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|upgrade_unfinished"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

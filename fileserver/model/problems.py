@@ -26,6 +26,7 @@ SEVERITIES: Final = {
     "restoring": CRITICAL,
     "behind": CRITICAL,
     "read_only": CRITICAL,
+    "disk_hung": CRITICAL,
     "disk_full": CRITICAL,
     "memory_full": CRITICAL,
     "disk_nearly_full": WARNING,
@@ -42,6 +43,8 @@ SEVERITIES: Final = {
 """All kinds of problems. Alerts and programs depend on these names."""
 BEHIND_ENTRIES_MAX: Final = 1000
 """A busy follower is always a few entries behind."""
+HUNG_DISK_SECONDS: Final = 3
+"""A flush that has been pending for this long counts as hung."""
 _DAY_SECONDS: Final = 86_400
 _EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
 _EXPIRING_SHARE: Final = 1 / 4
@@ -87,6 +90,13 @@ def seconds_until_expiring(seconds_left: float, lifetime_seconds: float) -> floa
     return seconds_left - min(_EXPIRING_SECONDS, _EXPIRING_SHARE * lifetime_seconds)
 
 
+def describe_hung_disk(server_id: int, wait_seconds: float) -> str | None:
+    """Describe a flush that has been pending for too long; return None for a shorter wait."""
+    if wait_seconds < HUNG_DISK_SECONDS:
+        return None
+    return f"the disk of server {server_id} hangs: a flush has been pending for {roughly(wait_seconds)}"
+
+
 def awaiting_upgrade(replies: Mapping[int, Mapping[str, Any]]) -> list[int]:
     """Return the servers that don't yet use the highest cluster version that all of them support."""
     statuses = {server_id: ServerStatus.parse(reply) for server_id, reply in replies.items()}
@@ -126,6 +136,9 @@ _Found: TypeAlias = Iterator[tuple[str, str, str]]
 
 def _serving(status: ServerStatus, server: str) -> _Found:
     failure = status.failure
+    if hung_disk := describe_hung_disk(status.id, status.disk_wait_seconds):
+        yield "disk_hung", hung_disk, "Check the disk and the kernel log on that machine. Keep the other servers up."
+        failure = None  # It says the same.
     if status.leader is None:
         advice = "Start the servers that are down, and check that the servers can reach each other."
         yield "no_leader", f"{server} can't serve: {failure or Reason.NO_LEADER.value}", advice

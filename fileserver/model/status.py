@@ -144,6 +144,7 @@ class ServerStatus(_JsonObject):
     last_backup: str | None = None
     backup_age_max_seconds: float = 0
     save_us: int = 0
+    disk_wait_seconds: float = 0
     reads: Mapping[str, float] | None = None
     changes: Mapping[str, float] | None = None
     disk: Room = _nested(Room, "disk", {})

@@ -24,6 +24,7 @@ from typing import Final
 import attrs
 
 from raftnode.attachments import Attachments
+from raftnode.disk_tasks.disk_timer import DiskTimer
 from raftnode.histogram import Histogram
 from raftnode.runtime import Runtime, Signal
 from raftnode.storage.errors import DiskFull
@@ -89,6 +90,7 @@ class Saver:
     _runtime: Runtime
     attachments: Attachments | None = attrs.field(default=None, init=False)
     speed: DiskSpeed = attrs.field(factory=DiskSpeed, init=False)
+    timer: DiskTimer = attrs.field(init=False)
     _queue: list[Ready] = attrs.field(factory=list, init=False)
     _busy: bool = attrs.field(default=False, init=False)
     _begun_us: int = attrs.field(default=0, init=False)
@@ -103,6 +105,7 @@ class Saver:
     """A partly received snapshot up to this index is no longer useful."""
 
     def __attrs_post_init__(self) -> None:
+        self.timer = DiskTimer(self._runtime)
         self._work = self._runtime.signal()
 
     @property
@@ -158,7 +161,7 @@ class Saver:
             await self._work.wait()
             self._work = self._runtime.signal()
             if self._receiver is not None and self._receiving_index <= self._overtaken_index:
-                await self._runtime.run_blocking(self._abort_receiving)
+                await self.timer.run(self._abort_receiving)
             while self._queue or self._is_upgrade_due or self._retiring is not None:
                 if self.attachments is not None:
                     await self.attachments.throttle()
@@ -168,10 +171,10 @@ class Saver:
                 try:
                     if self._is_upgrade_due:
                         self._is_upgrade_due = False
-                        await self._runtime.run_blocking(self._storage.upgrade_log)
+                        await self.timer.run(self._storage.upgrade_log)
                     if (done := self._retiring) is not None:
                         self._retiring = None
-                        self._has_retired = await self._runtime.run_blocking(self._storage.retire_log)
+                        self._has_retired = await self.timer.run(self._storage.retire_log)
                         done.set()
                     await self._save_in_thread(group)
                 finally:
@@ -230,7 +233,7 @@ class Saver:
         is_reported = False
         while True:
             try:
-                self.speed.took(await self._runtime.run_blocking(self._timed, step))
+                self.speed.took(await self.timer.run(self._timed, step))
                 return
             except DiskFull as error:
                 if not is_reported:
@@ -247,13 +250,13 @@ class Saver:
     async def _save_chunk(self, chunk: InstallSnapshot) -> None:
         """Save a piece of a received snapshot. If there is no room, even after reporting it, drop the snapshot."""
         try:
-            await self._runtime.run_blocking(self._write_chunk, chunk)
+            await self.timer.run(self._write_chunk, chunk)
         except DiskFull as error:
             self._disk_is_full(str(error))
             try:
-                await self._runtime.run_blocking(self._write_chunk, chunk)
+                await self.timer.run(self._write_chunk, chunk)
             except DiskFull:
-                await self._runtime.run_blocking(self._abort_receiving)
+                await self.timer.run(self._abort_receiving)
 
     def _write_chunk(self, chunk: InstallSnapshot) -> None:
         if chunk.offset == 0:

@@ -307,6 +307,11 @@ class Node:
         """How long saves take."""
         return self._saver.speed
 
+    @property
+    def disk_wait_us(self) -> int:
+        """How long the current save has been pending; 0 if there is none."""
+        return self._saver.timer.waited_us
+
     def supported_version(self, server_id: int) -> int | None:
         """Return the highest cluster version that a server supports; None if it isn't connected to this one."""
         if server_id == self.options.server_id:

@@ -25,11 +25,20 @@ class Verdict:
     warnings: Sequence[str] = ()
     """What is wrong besides."""
     members: Collection[int] = ()
+    is_provisional: bool = False
+    """Whether a server is merely behind, as it often is for a moment under load."""
 
 
-def commit_index_of(rows: Sequence[Row]) -> int:
-    """Return how far the log is known to be committed."""
-    return max((status.commit_index for status in of_one_cluster(rows)), default=0)
+def goal_index_of(rows: Sequence[Row]) -> int:
+    """Return the log index that a server must reach to count as caught up.
+
+    This includes the leader's uncommitted entries: if most disks hang, the commit index stops at what they have saved.
+    """
+    statuses = of_one_cluster(rows)
+    if not statuses:
+        return 0
+    commit_index = max(status.commit_index for status in statuses)
+    return max(commit_index, newest_of(statuses).last_index)
 
 
 def cluster_id_of(rows: Sequence[Row]) -> str | None:
@@ -44,8 +53,8 @@ def majority_digest(digests: Mapping[int, str], members: Collection[MemberStatus
     return next((digest for digest, count in votes.items() if 2 * count > len(voters)), None)
 
 
-def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ()) -> Verdict:
-    """Judge the cluster. A server has caught up if it has applied ``commit_index``."""
+def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = ()) -> Verdict:
+    """Judge the cluster. A server has caught up if it has saved and applied the log up to ``goal_index``."""
     statuses = {status.id: status for status in of_one_cluster(rows)}
     if not statuses:
         return Verdict([f"{row.address} {_why_unusable(row)}" for row in rows])
@@ -53,9 +62,13 @@ def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ())
     members = {each.id: each for each in newest.servers}
     statuses = {server_id: statuses[server_id] for server_id in members if server_id in statuses}
     unfit: dict[int, list[str]] = {}
+    is_provisional = False
     for server_id, member in members.items():
         if server_id in statuses:
-            unfit[server_id] = [*_why_unfit(member, statuses[server_id], newest, commit_index)]
+            unfit[server_id] = [*_why_unfit(member, statuses[server_id], newest)]
+            if not unfit[server_id]:
+                unfit[server_id] = [*_why_behind(member, statuses[server_id], goal_index)]
+                is_provisional |= bool(unfit[server_id])
         else:
             unfit[server_id] = [_why_silent(member, rows, newest)]
     reasons = [why for each in unfit.values() for why in each] + [*_rivals(rows, newest)]
@@ -65,7 +78,7 @@ def judge(rows: Sequence[Row], commit_index: int, without: Collection[int] = ())
         obstacles = [*reasons, *_changing_members(members)]
     problems = [str(problem) for status in statuses.values() for problem in problems_of(status)]
     warnings = [each for each in dict.fromkeys([*reasons, *problems]) if each not in obstacles]
-    return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys())
+    return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys(), is_provisional)
 
 
 def _rivals(rows: Sequence[Row], ours: ServerStatus) -> Iterator[str]:
@@ -103,11 +116,13 @@ def _why_silent(member: MemberStatus, rows: Sequence[Row], newest: ServerStatus)
         advice += f" If it has a new address, list it in the cluster.json of server {newest.id}."
     elif not member.voter:
         advice += f" If its join was interrupted, run that again, or `bin/fs members remove {member.id}`."
+    if "refused" not in why:  # A fast disk is flushed by the event loop, so a sudden hang silences the whole server.
+        advice += " If it is running, check whether its disk hangs."
     detail = f": {why}" if why else ""
     return f"{server} doesn't answer{detail}. {advice}"
 
 
-def _why_unfit(member: MemberStatus, status: ServerStatus, newest: ServerStatus, commit_index: int) -> Iterator[str]:
+def _why_unfit(member: MemberStatus, status: ServerStatus, newest: ServerStatus) -> Iterator[str]:
     """Yield why a server that answers can't be relied on."""
     server = f"server {member.id}"
     if critical := [str(problem) for problem in problems_of(status) if problem.severity == CRITICAL]:
@@ -116,7 +131,19 @@ def _why_unfit(member: MemberStatus, status: ServerStatus, newest: ServerStatus,
         yield f"{server} follows server {status.leader}, which doesn't answer as the leader. Wait for an election."
     elif (status.leader, status.term) != (newest.id, newest.term) or not member.alive:
         yield f"{server} has no contact with the leader, server {newest.id}. Check the network between them."
-    elif (entries := commit_index - status.applied_index) > 0:
+
+
+def _why_behind(member: MemberStatus, status: ServerStatus, goal_index: int) -> Iterator[str]:
+    """Yield what a server has yet to save or apply. ``member`` is the leader's view of it.
+
+    A server applies whatever a majority has saved, even if its own disk hangs. But it acknowledges entries only after
+    flushing them, so the leader knows what is on each disk.
+    """
+    server = f"server {member.id}"
+    if member.match_index is not None and member.match_index < goal_index:
+        unsaved = goal_index - member.match_index
+        yield f"{server} hasn't caught up on disk (unsaved log entries: {unsaved:,}). Wait, or check its disk."
+    elif (entries := goal_index - status.applied_index) > 0:
         yield f"{server} hasn't caught up (log entries left: {entries:,}). Wait, or check its disk and processor."
 
 

@@ -45,6 +45,8 @@ export function judge({ servers: all }) {
   }
   const further =
     spare === 0 ? "If another one fails, the files can't be used." : `${plural(spare, "more server")} can fail.`;
+  if (down.length === 1 && down[0].status?.problems?.some(({ kind }) => kind === "disk_hung"))
+    return answer("warn", `The disk of server ${down[0].id} hangs`, `All files are available. ${further}`);
   if (down.length > 0) {
     const verb = down.length === 1 ? "is" : "are";
     return answer("warn", `${names(down)} ${verb} down`, `All files are available. ${further}`);

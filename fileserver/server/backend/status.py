@@ -11,6 +11,7 @@ from fileserver import __version__
 from fileserver.build import build_id
 from fileserver.config import ClusterConfig
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
+from fileserver.model.problems import describe_hung_disk
 from fileserver.model.status import ContentStatus, MemberStatus, Overhead, Room, ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.members import members_of
@@ -41,7 +42,10 @@ def status_of(
 ) -> ServerStatus:
     """Return most of the status. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
-    failure = _failure(node, store, blobs)
+    disk_wait_seconds = max(node.disk_wait_us, blobs.writer.timer.waited_us) / 1_000_000
+    failure = describe_hung_disk(raft.server_id, disk_wait_seconds)
+    if failure is None and (error := _failure(node, store, blobs)):
+        failure = error.message
     servers = _status_of_members(node, config)
     return ServerStatus(
         id=raft.server_id,
@@ -70,13 +74,14 @@ def status_of(
         disk_full=node.disk_space.is_full,
         read_only=node.refuses_changes,
         memory_full=memory.refusal is not None,
-        failure=None if failure is None else failure.message,
+        failure=failure,
         users=len(store.users.by_name),
         # A server that has just joined has never had users.
         open_to_anyone=bool(config.authority_key and store.users and store.users.rights(None).write),
         last_backup=format_date(store.last_backup_us),
         backup_age_max_seconds=config.backup_age_max_seconds,
         save_us=round(node.disk_speed.average_us),
+        disk_wait_seconds=disk_wait_seconds,
         reads={  # Requests for the status don't count.
             "count": times.reads.count - status_times.count,
             "seconds": round(times.reads.sum_seconds - status_times.sum_seconds, 6),

@@ -29,6 +29,7 @@ from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.states import BlobState, BlobStates, Trigger
 from fileserver.store.content.blob_table import BlobTable
 from fileserver.store.store import Store
+from raftnode.disk_tasks.disk_timer import DiskTimer
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say
 from raftnode.storage.errors import DiskFull
@@ -62,6 +63,7 @@ class BlobWriter:
     damage_count: int = attrs.field(default=0, init=False)
     """How many damaged or missing files have been found since the start."""
     repair_count: int = attrs.field(default=0, init=False)
+    timer: DiskTimer = attrs.field(init=False)
     _table: BlobTable = attrs.field(init=False)
     _unused: list[BlobId] = attrs.field(init=False)
     """A heap of blobs that nothing referred to when they were added."""
@@ -75,6 +77,7 @@ class BlobWriter:
     _progress: Condition = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.timer = DiskTimer(self._runtime)
         self._table = self._store.sealer.table
         self._unused = sorted(blob_id for blob_id in self._states.saved if self._table.get(blob_id) is None)
         self._work = Condition(self._runtime)
@@ -204,7 +207,7 @@ class BlobWriter:
             if batch and self._node.disk_space.is_using_reserve:
                 disk_full = DiskFull("the rest of the disk is reserved for the log")
             elif batch:
-                await self._runtime.run_blocking(self._write, batch, outcomes)
+                await self.timer.run(self._write, batch, outcomes)
         except DiskFull as error:
             disk_full = DiskFull(str(error))  # Its traceback would keep the batch in memory.
         except OSError:
@@ -241,6 +244,7 @@ class BlobWriter:
                     written.append("")
                 except BlobDamaged as damage:
                     written.append(f"in memory, {damage}")
+                self.timer.note_progress()
         finally:
             if written:
                 self._directory.flush()

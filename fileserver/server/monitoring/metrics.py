@@ -61,6 +61,7 @@ STATUS_HELP: Final = {
     "clock_skew_seconds": "How far this server's wall clock is ahead of the cluster's date; negative if behind.",
     "open_to_anyone": "1 if init has made the cluster, and clients can change files without signing in.",
     "disk_full": "1 if this server's disk has no room for further changes.",
+    "disk_wait_seconds": "How long the current flush of the log or of content has been pending; 0 if there is none.",
     "read_only": "1 if the cluster refuses changes because disks are full.",
     "memory_full": "1 if this server has too little memory for further changes.",
     "backup_age_max_seconds": "An older last backup is a problem; 0 if none is too old.",

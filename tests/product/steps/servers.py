@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from tests.product.clusters import PATIENCE_SECONDS, await_servers, eventually
 from tests.product.model import MAX_FILE_BYTES, require
-from tests.product.steps import step
+from tests.product.steps import run_inside, step
 from tests.product.world import assume
 
 PLACES = (0, 1, 2)
@@ -110,6 +110,17 @@ def ask_for_health(world, without):
         named = re.findall(r"\d+", result.output.decode().splitlines()[0])
         members = sorted(str(each.server_id) for each in world.main.machines)
         require(sorted(named) == members, f"health counts on the servers {named}, but the members are {members}")
+
+
+@step("health", is_costly=True, place=PLACES, how=("TERM", "KILL"))
+def stop_server_if_health_allows(world, place, how):
+    machine = member(world, place)
+    assume(machine.serves)
+    if world.fs("health", "--without", world.id_of(machine), on=world.main).status:
+        return
+    require(can_lose(world, machine), "the cluster can't lose that server")
+    lose_server(world, place, how)
+    run_inside(world, "write")
 
 
 @step(

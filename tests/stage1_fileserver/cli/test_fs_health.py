@@ -48,6 +48,8 @@ def verdict(
         ({"may_have_forgotten": True}, "its vote doesn't count"),
         ({"leader": None}, "no leader is known"),
         ({"leader": 3, "term": 4}, "server 3 has no contact with the leader"),
+        ({"disk_wait_seconds": 5}, "the disk of server 3 hangs"),
+        ("no answer within 2 s", "whether its disk hangs"),
         ({"disk_full": True}, "the disk of server 3 is full"),
         (ANOTHER_SERVER, "isn't running: another server answers there"),
     ],
@@ -61,6 +63,16 @@ def test_a_server_that_cannot_be_relied_on_is_the_only_one_that_may_stop(third: 
         obstacle,
     ]
     assert verdict({}, {}, third, {}, {}, without=[2]).obstacles == []
+
+
+@pytest.mark.parametrize("server", [1, 3])
+def test_applied_entries_count_only_once_they_are_saved(server: int) -> None:
+    members = {server: {"match_index": 89}}
+    found = verdict({}, {}, {}, members=members)
+    assert f"server {server} hasn't caught up on disk" in found.obstacles[0]
+    assert found.is_provisional
+    assert verdict({}, {}, {}, members=members, without=[2]).obstacles
+    assert not verdict({}, {}, {}, members=members, without=[server]).obstacles
 
 
 def test_a_server_that_only_the_leader_cannot_reach() -> None:

@@ -39,6 +39,7 @@ CASES = [
     ({"failure": IMPORTING.message}, "restoring", "repeat it"),
     ({"failure": NotApplied(Reason.CATCHING_UP).message}, "behind", "Wait."),
     ({"failure": "fetching", "content": {"missing_bytes": 1}}, "behind", "it has 1 MiB of content left"),
+    ({"disk_wait_seconds": 3.5, "failure": "its disk hangs"}, "disk_hung", "the disk of server 2 hangs"),
     ({"behind_entries": 1001}, "behind", "1,001 log entries"),
     ({"may_have_forgotten": True}, "behind", "its vote doesn't count"),
     ({"awaits_vote": True}, "behind", "has no vote yet"),
@@ -92,6 +93,7 @@ def test_every_kind_has_a_case() -> None:
     [
         {},
         {"behind_entries": 1000},
+        {"disk_wait_seconds": 2.9},
         {"clock_skew_seconds": 1.9},
         certificate(31 * DAY, 3650 * DAY),
         certificate(10 * DAY, 30 * DAY),

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import Final
 
 import click
@@ -16,7 +17,8 @@ from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.terminal import visible
 from fileserver.cli.units import Duration
 from fileserver.client import UnreachableError
-from fileserver.client.operating.verdict import Verdict, cluster_id_of, commit_index_of, judge
+from fileserver.client.operating.survey import Row
+from fileserver.client.operating.verdict import Verdict, cluster_id_of, goal_index_of, judge
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import advice_as_typed
@@ -25,6 +27,7 @@ from fileserver.model.problems import named
 
 POLL_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0
+CATCH_UP_SECONDS: Final = 3.0
 
 
 @click.command()
@@ -69,14 +72,15 @@ def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[
     cluster_id = None
     while True:
         rows = cluster.find_members(servers, cluster_id, ANSWER_SECONDS)
-        commit_index = commit_index_of(rows)
-        verdict = judge(rows, commit_index, without)
+        goal_index = goal_index_of(rows)
+        verdict = judge(rows, goal_index, without)
         if any(row.answers for row in rows):
             # Remember all members, since the named server may be the next to stop.
             servers = [*dict.fromkeys([*cluster.servers, *(row.address for row in rows)])]
             cluster_id = cluster_id_of(rows) or cluster_id
-            if verdict.obstacles:  # Clients keep writing, so compare with the earlier commit index.
-                verdict = judge(cluster.find_members(servers, cluster_id, ANSWER_SECONDS), commit_index, without)
+            if verdict.obstacles or verdict.is_provisional:
+                survey = partial(cluster.find_members, servers, cluster_id, ANSWER_SECONDS)
+                verdict = _judge_again(survey, goal_index, without)
         elif cluster.is_guess:
             if len({row.status for row in rows}) == 1 and tuple(servers) == USUAL_SERVERS:
                 verdict = Verdict([f"{UnreachableError(servers, str(rows[0].status))}: {how_to_reach(servers)}"])
@@ -86,6 +90,16 @@ def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[
         if verdict.members and unknown:
             fail(f"--without: the cluster has no {named(unknown)}, only {named(verdict.members)}")
         if not verdict.obstacles or time.monotonic() >= deadline:
+            return verdict
+        time.sleep(POLL_SECONDS)
+
+
+def _judge_again(survey: Callable[[], Sequence[Row]], goal_index: int, without: Collection[int]) -> Verdict:
+    """Give the servers a moment to reach the goal. Clients keep writing, so the goal must not move."""
+    deadline = time.monotonic() + CATCH_UP_SECONDS
+    while True:
+        verdict = judge(survey(), goal_index, without)
+        if not verdict.is_provisional or time.monotonic() >= deadline:
             return verdict
         time.sleep(POLL_SECONDS)
 

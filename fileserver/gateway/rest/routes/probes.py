@@ -16,7 +16,7 @@ from fileserver.host.http.probes import METRICS_TYPE, Metrics, respond_as_minio,
 from fileserver.model.status import ServerStatus
 
 ANSWER_SECONDS: Final = 2.0
-NO_ANSWER: Final = f"the server process hasn't answered within {ANSWER_SECONDS:.0f} s"
+NO_ANSWER: Final = f"the server process hasn't answered within {ANSWER_SECONDS:.0f} s: check whether its disk hangs"
 _WAITING_MAX: Final = 100
 _UNHEALTHY: Final = """\
 # HELP quintet_healthy 1 if this server can serve requests.
