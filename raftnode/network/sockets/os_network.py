@@ -217,7 +217,7 @@ class TcpPoller:
 
 
 async def _look_up(address: Address) -> Sequence[tuple[Any, ...]]:
-    """Return what ``getaddrinfo`` says about the host, or said last time if the name server is slow.
+    """Return what ``getaddrinfo`` says about the host, or said last time if DNS is slow or failing.
 
     While the first name server is silent, a lookup takes longer than a peer has to connect. So it goes on after the
     caller has given up, and the next attempt uses its answer.
@@ -233,6 +233,11 @@ async def _look_up(address: Address) -> Sequence[tuple[Any, ...]]:
             await run_in_thread(ask, abandon_on_cancel=True, limiter=_limiters[address])
     except UnicodeError as why:
         raise OSError(f"{address.host!r} is not a valid host name") from why
+    except OSError as error:
+        # Only an authoritative "no such name" overrides the last answer: the address may have been reassigned.
+        is_name_gone = isinstance(error, socket.gaierror) and error.errno in (socket.EAI_NONAME, socket.EAI_NODATA)
+        if is_name_gone or address not in _answers:
+            raise
     return _answers[address]
 
 

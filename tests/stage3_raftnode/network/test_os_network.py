@@ -204,6 +204,23 @@ async def test_a_name_server_that_answers_is_believed(name_server, monkeypatch):
         await reached_by("moving.test")
 
 
+@pytest.mark.parametrize(
+    "error",
+    [socket.gaierror(socket.EAI_AGAIN, "down"), socket.gaierror(socket.EAI_FAIL, "down"), OSError(errno.EIO, "down")],
+)
+async def test_the_last_address_is_used_while_the_resolver_fails(name_server, monkeypatch, error):
+    monkeypatch.setattr(os_network, "ATTEMPT_SECONDS", 60)
+    name = f"failing{error.errno}.test"
+    name_server.answers.put(error)
+    with pytest.raises(OSError, match="down"):
+        await reached_by(name)
+    with socket.create_server(("127.0.0.2", 0)) as server:
+        name_server.point_to(server)
+        await reached_by(name)
+        name_server.answers.put(error)
+        assert await reached_by(name) == "127.0.0.2"
+
+
 async def test_lookups_that_hang_leave_threads_for_the_disk(name_server):
     trio.to_thread.current_default_thread_limiter().total_tokens = 1
     with socket.create_server(("127.0.0.2", 0)) as server:
