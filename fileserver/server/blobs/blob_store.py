@@ -18,8 +18,8 @@ from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.distributor import BlobDistributor
 from fileserver.server.blobs.exchange import BlobExchange
-from fileserver.server.blobs.fetch_queue import Fetch, FetchQueue, FirstPeer
-from fileserver.server.blobs.fetcher import FETCHERS, BlobFetcher
+from fileserver.server.blobs.fetch_queue import FETCHERS, SPARE_FETCHERS, Fetch, FetchQueue, FirstPeer
+from fileserver.server.blobs.fetcher import BlobFetcher
 from fileserver.server.blobs.messages import BlobList, Kind, decode
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import READERS, BlobReader, ReadCallback
@@ -99,8 +99,9 @@ class BlobStore:
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
         workers = [self.reader.run] * READERS + [self.fetcher.run] * FETCHERS
+        spares = [partial(self.fetcher.run, is_spare=True)] * SPARE_FETCHERS
         retry = partial(self.fetcher.retry, self._options.repair_pause_us)
-        return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, retry, *workers
+        return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, retry, *workers, *spares
 
     def turn(self) -> None:
         """Notice the blobs that have been freed, and the files that the log or a received snapshot has passed."""

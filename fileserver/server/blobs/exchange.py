@@ -43,6 +43,25 @@ class _Request:
     """An answer other than blocks."""
 
 
+@attrs.define(eq=False)
+class _Search:
+    """The state of one fetch across all the servers that it asks."""
+
+    fetch: Fetch
+    outcome: Kind = Kind.UNKNOWN
+    slow: dict[int, _Request] = attrs.field(factory=dict)
+    """By server, the requests that stay open and collect blocks while other servers are asked."""
+
+    def is_impatient_with(self, server: int) -> bool:
+        """Return whether to move on early, because the log may be waiting and the source may still send the blob."""
+        source = self.fetch.source
+        return self.outcome is Kind.UNKNOWN and source is not None and source.server != server
+
+    def delivered(self) -> list[int]:
+        """Return the slow servers that have sent all the requested blocks in the meantime."""
+        return [server for server, request in self.slow.items() if not request.unanswered and request.verdict is None]
+
+
 class BlobExchange:
     """Both sides of fetching a blob."""
 
@@ -122,18 +141,39 @@ class BlobExchange:
     # Asking
 
     async def fetch(self, fetch: Fetch) -> list[bytes] | Kind:
-        """Ask each server once, until one has sent a blob, and return its blocks.
+        """Ask each server in turn, until one has sent a blob, and return its blocks.
 
         Otherwise return `GONE` if any server says so, or `DAMAGED` if even the leader or the server that has vouched
         says so, or else `UNKNOWN`.
         """
+        search = _Search(fetch)
+        try:
+            found = await self._ask_each(search)
+            # A slow server looks like one whose answer was lost. Waiting for it alone could stall the log for a minute,
+            # but abandoning it could discard the only copy within reach. So keep listening while retrying the others.
+            awaited = set(search.slow)
+            while found is Kind.UNKNOWN and awaited and self._is_needed_by_leader(fetch):
+                found = await self._ask_each(search)
+                awaited.intersection_update(search.slow)
+            return found
+        finally:
+            for server in search.slow:
+                self._close(server, fetch.blob_id)
+
+    def _is_needed_by_leader(self, fetch: Fetch) -> bool:
+        is_from_leader = fetch.source is not None and fetch.source.server == self._node.raft.leader_id
+        return is_from_leader and not self._states.has(fetch.blob_id)
+
+    async def _ask_each(self, search: _Search) -> list[bytes] | Kind:
         raft = self._node.raft
-        source = fetch.source
-        outcome = Kind.UNKNOWN
+        source = search.fetch.source
         voucher = source.server if source is not None and source.has_vouched else None
-        for server in self._servers_to_ask(fetch):
+        for server in self._servers_to_ask(search):
+            delivered = search.delivered()
+            if delivered and server not in delivered:
+                continue
             kind = Kind.CLAIM if server == voucher else Kind.REQUEST
-            found = await self._fetch_from(server, fetch.blob_id, kind, fetch if outcome is Kind.UNKNOWN else None)
+            found = await self._fetch_from(server, kind, search)
             if isinstance(found, list):
                 self._preferred = server
                 return found
@@ -141,14 +181,15 @@ class BlobExchange:
                 return found  # Entries are waiting, and the next server may not answer at all.
             # A server with a longer history, or one that is behind, may still have what another has freed.
             is_authoritative = server == (voucher or raft.leader_id)
-            if found is Kind.GONE or (is_authoritative and outcome is not Kind.GONE):
-                outcome = found
-        return outcome
+            if found is Kind.GONE or (is_authoritative and search.outcome is not Kind.GONE):
+                search.outcome = found
+        return search.outcome
 
-    def _servers_to_ask(self, fetch: Fetch) -> list[int]:
+    def _servers_to_ask(self, search: _Search) -> list[int]:
         """Return the other servers: first the one most likely to have the blob, and otherwise the leader last."""
         raft = self._node.raft
-        candidates = {*raft.configuration.members, raft.leader_id}
+        fetch = search.fetch
+        candidates = {*raft.configuration.members, raft.leader_id, *search.slow}
         first = self._preferred
         if fetch.source is not None:
             first = fetch.source.server
@@ -161,14 +202,21 @@ class BlobExchange:
         asked = [blob_id for blob_id in ids if self._ask(server, Kind.PROBE, blob_id, [0], {})]
         return {blob_id: await self._await_answers(server, blob_id) for blob_id in asked}
 
-    async def _fetch_from(self, server: int, blob_id: BlobId, kind: Kind, fetch: Fetch | None) -> list[bytes] | Kind:
+    async def _fetch_from(self, server: int, kind: Kind, search: _Search) -> list[bytes] | Kind:
+        blob_id = search.fetch.blob_id
         firsts = blob_id.block_numbers[::BLOCKS_PER_MESSAGE]
         parts: dict[int, tuple[bytes, ...]] = {}
+        if server in search.slow:
+            request = search.slow.pop(server)
+            parts = request.parts
+            verdict = await self._await_answers(server, blob_id, search)
+            if verdict is not None or not parts or server in search.slow:
+                return verdict or Kind.UNKNOWN
         while (count := len(parts)) < len(firsts):
             if not self._ask(server, kind, blob_id, [first for first in firsts if first not in parts], parts):
                 return Kind.UNKNOWN
-            verdict = await self._await_answers(server, blob_id, fetch)
-            if verdict is not None or len(parts) == count:
+            verdict = await self._await_answers(server, blob_id, search)
+            if verdict is not None or len(parts) == count or server in search.slow:
                 return verdict or Kind.UNKNOWN
         blocks = [*chain.from_iterable(map(parts.__getitem__, firsts))]
         try:
@@ -192,21 +240,36 @@ class BlobExchange:
         self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us())
         return True
 
-    async def _await_answers(self, server: int, blob_id: BlobId, fetch: Fetch | None = None) -> Kind | None:
-        """Wait until a request is answered or overdue, and return any answer other than blocks."""
-        key = (server, blob_id)
+    async def _await_answers(self, server: int, blob_id: BlobId, search: _Search | None = None) -> Kind | None:
+        """Wait until a request is answered or overdue, and return any answer other than blocks.
+
+        If the search has to move on before that, leave the request open in `_Search.slow`.
+        """
         runtime = self._runtime
-        request = self._requests[key]
-        while request.unanswered and request.verdict is None and self._node.supported_version(server) is not None:
+        request = self._requests[server, blob_id]
+        started_us = runtime.now_us()
+        while self._expects_answer(server, request):
             deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
-            if fetch is not None and fetch.source is not None and fetch.source.server != server:
-                deadline_us = request.progress_us + TIMEOUT_US_MIN  # The log may wait, and the source can still send.
-            if runtime.now_us() >= deadline_us:
-                self._overdue[key] = request.progress_us
-                if len(self._overdue) > _OVERDUE_MAX:
-                    self._overdue.popitem(last=False)
+            if runtime.now_us() >= deadline_us or (search is not None and search.delivered()):
                 break
+            if search is not None and search.is_impatient_with(server):
+                move_on_us = max(request.progress_us, started_us) + TIMEOUT_US_MIN
+                if runtime.now_us() >= move_on_us:
+                    search.slow[server] = request
+                    return None
+                deadline_us = min(deadline_us, move_on_us)
             # Meanwhile the server may disconnect, or its answers to other requests may shorten the timeout.
             await runtime.wait_until(request.answered, min(deadline_us, runtime.now_us() + _LOOK_US))
-        del self._requests[key]
+        self._close(server, blob_id)
         return request.verdict
+
+    def _expects_answer(self, server: int, request: _Request) -> bool:
+        return bool(request.unanswered) and request.verdict is None and self._node.supported_version(server) is not None
+
+    def _close(self, server: int, blob_id: BlobId) -> None:
+        """Stop collecting a request's answers. A late one still adjusts the server's timeout."""
+        request = self._requests.pop((server, blob_id))
+        if self._expects_answer(server, request):
+            self._overdue[server, blob_id] = request.progress_us
+            if len(self._overdue) > _OVERDUE_MAX:
+                self._overdue.popitem(last=False)

@@ -13,6 +13,11 @@ from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.messages import Kind
 from raftnode.runtime import Runtime
 
+FETCHERS: Final = 8
+SPARE_FETCHERS: Final = 3
+"""These work only while the others are all busy; see `FetchQueue.take_starved`."""
+_SCAN_PAUSE_US: Final = 100_000
+
 
 class FirstPeer(NamedTuple):
     """The server to ask first."""
@@ -35,6 +40,13 @@ class Fetch:
     blocks: list[bytes] | None = None
     """The bytes, if they were fetched for a read although there is no room to save them."""
 
+    @property
+    def lane(self) -> int | str:
+        """Groups the fetches that tend to stall together: uploads from one server, reads, or background work."""
+        if self.source is not None:
+            return self.source.server
+        return "read" if self.is_for_read else "background"
+
 
 class FetchQueue:
     """Has at most one `Fetch` for each blob, from `add` until `finish`."""
@@ -45,6 +57,8 @@ class FetchQueue:
         """Repairs that no caller waits for. They go last, since a lost directory makes one of every blob."""
         self._running: Final[dict[BlobId, Fetch]] = {}
         self._work: Final = Condition(runtime)
+        self._congestion: Final = Condition(runtime)
+        self._runtime: Final = runtime
 
     @property
     def unawaited(self) -> int:
@@ -73,6 +87,7 @@ class FetchQueue:
             self._unawaited.pop(blob_id, None)
             fetch = self._waiting[blob_id] = Fetch(blob_id)
             self._work.notify_all()
+            self._wake_spares()
         fetch.is_for_read |= is_for_read
         if source is not None and (source.has_vouched or fetch.source is None):
             fetch.source = source
@@ -90,7 +105,29 @@ class FetchQueue:
             blob_id, _ = self._unawaited.popitem(last=False)
             fetch = Fetch(blob_id)
         self._running[fetch.blob_id] = fetch
+        self._wake_spares()
         return fetch
+
+    async def take_starved(self) -> Fetch:
+        """Wait until other lanes occupy all regular fetchers, and return an attempt that a caller is waiting for.
+
+        Going first in the queue isn't enough, since running attempts can wait for a silent server for a minute.
+        """
+        while True:
+            await self._congestion.wait_for(self._is_congested)
+            served = {fetch.lane for fetch in self._running.values()}
+            for blob_id, fetch in self._waiting.items():
+                if fetch.lane not in served:
+                    self._running[blob_id] = self._waiting.pop(blob_id)
+                    return fetch
+            await self._runtime.sleep(_SCAN_PAUSE_US)  # Scanning after every change would take quadratic time.
+
+    def _is_congested(self) -> bool:
+        return len(self._running) >= FETCHERS and bool(self._waiting)
+
+    def _wake_spares(self) -> None:
+        if self._is_congested():
+            self._congestion.notify_all()
 
     def finish(self, fetch: Fetch) -> None:
         """Pass an attempt with its outcome to the callers that wait."""

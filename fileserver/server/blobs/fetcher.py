@@ -12,7 +12,7 @@ import attrs
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.exchange import BlobExchange
-from fileserver.server.blobs.fetch_queue import Fetch, FetchQueue, FirstPeer
+from fileserver.server.blobs.fetch_queue import FETCHERS, Fetch, FetchQueue, FirstPeer
 from fileserver.server.blobs.messages import Kind
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.states import BlobStates, Trigger
@@ -21,7 +21,6 @@ from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say
 
-FETCHERS: Final = 8
 _QUEUED_AT_ONCE: Final = 1000
 _ATTEMPTS_AT_ONCE: Final = 50
 _COUNTED_AT_ONCE: Final = 10_000
@@ -127,11 +126,12 @@ class BlobFetcher:
                 if count % _QUEUED_AT_ONCE == 0:
                     await self._runtime.sleep(0)
 
-    async def run(self) -> None:
+    async def run(self, *, is_spare: bool = False) -> None:
         """Fetch one blob after the other, until cancelled. Several tasks can do so."""
+        take = self._queue.take_starved if is_spare else self._queue.take
         while True:
             for _ in range(_ATTEMPTS_AT_ONCE):
-                await self._attempt(await self._queue.take())
+                await self._attempt(await take())
             await self._runtime.sleep(0)  # An attempt for a blob that has been freed waits for nothing.
 
     async def _attempt(self, fetch: Fetch) -> None:

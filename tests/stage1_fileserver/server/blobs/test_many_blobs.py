@@ -16,7 +16,7 @@ from fileserver.model.blobs import BlobId
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.fetch_queue import FetchQueue, FirstPeer
+from fileserver.server.blobs.fetch_queue import FETCHERS, FetchQueue, FirstPeer
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.states import Trigger
 from fileserver.server.blobs.sweeper import Sweeper
@@ -112,6 +112,26 @@ async def test_an_upload_and_a_read_are_fetched_before_the_repairs() -> None:
     queue.add(upload, ignore, FirstPeer(1))
     queue.add(read, ignore, is_for_read=True)
     assert [(await queue.take()).blob_id for _ in range(4)] == [read, upload, first, last]
+
+
+async def test_stalled_repairs_starve_neither_reads_nor_uploads(autojump_clock) -> None:
+    queue = FetchQueue(TrioRuntime())
+    read, upload, next_upload, *repairs = (BlobId(number, 1, 0) for number in range(20))
+    for blob_id in repairs:
+        queue.add(blob_id)
+    for _ in range(FETCHERS):
+        await queue.take()
+    queue.add(upload, ignore, FirstPeer(1))
+    queue.add(next_upload, ignore, FirstPeer(1))
+    queue.add(read, ignore, is_for_read=True)
+    assert (await queue.take_starved()).blob_id == read
+    uploading = await queue.take_starved()
+    assert uploading.blob_id == upload
+    with trio.move_on_after(1) as waiting:
+        await queue.take_starved()
+    assert waiting.cancelled_caught, "a lane gets only one spare fetcher"
+    queue.finish(uploading)
+    assert (await queue.take_starved()).blob_id == next_upload
 
 
 async def test_damaged_blobs_are_retried_in_steps(nursery: trio.Nursery) -> None:

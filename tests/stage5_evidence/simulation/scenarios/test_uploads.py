@@ -5,7 +5,10 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from fileserver.server.blobs.messages import Kind, Step
+from fileserver.host.blob_format import file_name
+from fileserver.server.blobs.directory import DIRECTORY_NAME
+from fileserver.server.blobs.fetch_queue import FETCHERS
+from fileserver.server.blobs.messages import Kind, Step, decode
 from raftnode.attachments import NEEDS_ATTACHMENTS, ApplicationMessage
 from raftnode.network.proposals import Proposals
 from raftnode.sessions.entries import needs_attachments
@@ -97,6 +100,56 @@ def test_an_entry_does_not_wait_long_for_a_follower_that_once_answered_late(clus
         cluster.finish_asks(ask)
         cluster.run_for(pause_us)
         cluster.wait_until_equal(within_us=2 * SECOND_US)
+
+
+@scenario(NEAR)
+def test_a_blob_that_only_a_slow_follower_can_send_arrives_within_seconds(cluster: Cluster) -> None:
+    leader, lacking, slow = roles(cluster)
+    loop = cluster.simulation.environment.loop
+
+    def deliver(message) -> None:
+        cluster.network.lets_pass = None
+        cluster.send(slow, lacking, message)
+        cluster.network.lets_pass = lets_pass
+
+    def lets_pass(sender: int, to: int, message) -> bool:
+        if to != lacking or not is_content(message):
+            return True
+        if sender == slow:
+            loop.at(loop.now_us + 1500 * MILLISECOND_US, lambda: deliver(message))
+        return False
+
+    cluster.network.lets_pass = lets_pass
+    cluster.change(leader, upload(cluster))
+    cluster.wait_until_equal(within_us=6 * SECOND_US)
+    cluster.run_for(2 * SECOND_US)
+    cluster.network.lets_pass = None
+
+
+@scenario(NEAR)
+def test_repairs_that_wait_for_a_silent_server_do_not_hold_up_an_upload(cluster: Cluster) -> None:
+    leader, damaged, silent = roles(cluster)
+    for number in range(2 * FETCHERS):
+        cluster.change(leader, upload(cluster, b"%d" % number))
+    cluster.wait_until_equal()
+    server = cluster.server(damaged)
+    lost = server.store.sealer.table.ids()
+    cluster.crash(damaged, power_cut=False)
+    for blob_id in lost:
+        server.blob_files.note_harm(blob_id)
+        server.disk.lose(server.directory / DIRECTORY_NAME / file_name(blob_id))
+
+    def lets_pass(_sender: int, to: int, message) -> bool:
+        return not is_content(message) or (to != silent and decode(message).blob_id not in lost)
+
+    cluster.network.lets_pass = lets_pass
+    cluster.restart(damaged)
+    cluster.wait(lambda: len(server.blobs.states.damaged) == len(lost), 30 * SECOND_US, "the damage is found")
+    for _ in range(10):
+        cluster.change(leader, upload(cluster), within_us=400 * MILLISECOND_US)
+        cluster.run_for(200 * MILLISECOND_US)
+    cluster.network.lets_pass = None
+    cluster.wait(lambda: not server.blobs.states.damaged, 30 * SECOND_US, "the damage is repaired")
 
 
 @scenario(NEAR)
