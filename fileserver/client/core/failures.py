@@ -94,7 +94,7 @@ class SlowSetupError(NoConnectionError):
 
 
 class OtherClusterError(AttemptError):
-    """The server at a learned address isn't known to belong to the client's cluster, and has got no request."""
+    """The server isn't known to belong to the client's cluster, and has got no request."""
 
     importance = 1
     patience_seconds = 2.0

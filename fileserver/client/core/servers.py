@@ -7,6 +7,9 @@ the members change, or is redirected, it uses all members as well, since those t
 
 The given addresses say which cluster is meant. Any other address may lead elsewhere from here, as through a tunnel, so
 its server gets nothing but ``status`` until it has shown that it belongs to that cluster or to a successor.
+
+After ``recover``, the addresses may reach both the old cluster and its successor. The successor wins, unless the server
+that it was recovered from is still working in the old cluster: then it is only a copy, as in a drill.
 """
 
 from __future__ import annotations
@@ -30,6 +33,8 @@ Auth: TypeAlias = tuple[str, str] | Callable[[Address], tuple[str, str] | None]
 _AVOIDED_SECONDS: Final = 30.0
 _SIGN_IN_SECONDS: Final = 5.0
 """How long a server may take to refuse a token. It waits on purpose."""
+_INQUIRY_SECONDS: Final = 2.0
+"""The longest search for a successor's old cluster, whose machines are usually dead."""
 
 
 class KnownServers(tuple[Address, ...]):  # noqa: SLOT001 - a tuple can't have slots for its attributes
@@ -81,6 +86,10 @@ class Servers:
         self.members: frozenset[Address] = frozenset()
         """The members according to the latest status; empty if there was none."""
         self._members_index = 0
+        self._status = ServerStatus()
+        """The latest status of the cluster that is in use."""
+        self._copies: Final[set[str | None]] = set()
+        """The ids of successors that proved to be copies. They stay refused during an outage of the original."""
         self._follows_members = False
         self._turn = 0
         self._preferred: tuple[Address, ...] = ()
@@ -129,15 +138,75 @@ class Servers:
 
     def prefer_leader(self, status: ServerStatus) -> None:
         """Connect to the leader in a status while it works, if it is one of the `addresses`."""
-        with suppress(TypeError, ValueError, AttributeError):
-            leaders = [Address.parse(each.client) for each in status.servers if each.id == status.leader]
-            self._preferred = tuple(each for each in leaders if each in self.addresses)
+        self._preferred = tuple(each for each in _leader_in(status) if each in self.addresses)
 
     def learn_redirect(self, server: Address) -> None:
         """Add a server that another one has named, and from now on all members."""
         if server not in self.addresses:
             self.addresses += (server,)
             self._follows_members = True
+
+    async def refuse_rival(self, status: ServerStatus, connection: Connection, until: float) -> None:
+        """Raise OtherClusterError if a status comes from a cluster that was replaced, or from a recovered copy."""
+        found = cluster_in(status)
+        if found in (None, self._expected):
+            return
+        is_member = any(member.client == str(connection.server) for member in self._status.servers)
+        if is_member and found not in self._copies:
+            return  # The member itself was recovered, or that was undone.
+        if found in self._status.predecessors:
+            if await self._is_copy(self._status, [connection.server, *self._given], until):
+                return
+            why = f"which `recover` has replaced with {self.cluster_id}"
+        elif status.predecessors and await self._is_copy(status, self._witnesses(status, connection), until):
+            why = "which was recovered from a copy of a running server"
+        else:
+            return
+        raise OtherClusterError(
+            f"{connection.server} leads to the cluster {found}, {why}: to use it, give a client only its addresses"
+        )
+
+    def _witnesses(self, successor: ServerStatus, connection: Connection) -> list[Address]:
+        """Return the addresses at which a successor's old cluster may still be running."""
+        addresses = self._given if connection.server in self._given else self.addresses
+        own = {member.client for member in successor.servers}
+        if own.issuperset(map(str, addresses)):
+            return []
+        return sorted((each for each in addresses if each != connection.server), key=self._last_failure)
+
+    async def _is_copy(self, successor: ServerStatus, witnesses: Sequence[Address], until: float) -> bool:
+        """Return whether the recovered server is still working in the old cluster. Use at most half of the time."""
+        if successor.cluster_id in self._copies:
+            return True
+        now = self._driver.now
+        until = min((now() + until) / 2, now() + _INQUIRY_SECONDS)
+        member_ids = {member.id for member in successor.servers}
+        alive: set[int] = set()
+        asked: set[Address] = set()
+        pending = list(witnesses)
+        while member_ids and pending:
+            server = pending.pop(0)
+            if server in asked:
+                continue
+            asked.add(server)
+            old = await self._status_of(server, (now() + until) / 2)
+            if old is None or old.cluster_id not in successor.predecessors or lacks_leader(old):
+                continue
+            alive.add(old.id)
+            alive.update(member.id for member in old.servers if member.alive)
+            # The status doesn't say which member was recovered, and those added since may reuse the old servers' ids.
+            shared_ids = member_ids.intersection(member.id for member in old.servers)
+            if shared_ids and shared_ids <= alive:
+                self._copies.add(successor.cluster_id)
+                return True
+            pending += _leader_in(old)  # Only the leader knows about all members.
+        return False
+
+    async def _status_of(self, server: Address, until: float) -> ServerStatus | None:
+        with suppress(AttemptError), closing(await self._connect(server, until)) as connection:
+            await connection.check(until, needs_leader=False)
+            return connection.status
+        return None
 
     def learn_cluster(self, status: ServerStatus, connection: Connection) -> None:
         """Follow the cluster in a status from a given address. Leftover servers without a leader replace no cluster."""
@@ -181,6 +250,7 @@ class Servers:
                 self.breaks += 1
             self._members_index = 0
         self.cluster_id = cluster_id
+        self._status = status
         connection.replacements = self.replacements
 
     async def _verify(self, connection: Connection, until: float) -> None:
@@ -205,6 +275,9 @@ class Servers:
                 f"{connection.server} leads to the cluster {found or 'of a single server'}, but {meant}: "
                 "name addresses that reach your cluster's servers and its leader from here, or log in again"
             )
+        await self.refuse_rival(status, connection, until)
+        if self._expected not in (None, *lineage):
+            raise AttemptError(f"{connection.server}: the cluster was replaced while this connection was open")
         self._follow(status, connection)
         self.learn_members(status, connection)
 
@@ -219,6 +292,7 @@ class Servers:
             with suppress(AttemptError), closing(await self._connect(server, half_time)) as connection:
                 connection.replacements = self.replacements
                 await connection.check(half_time, needs_leader=False)
+                await self.refuse_rival(connection.status, connection, half_time)
                 self.learn_cluster(connection.status, connection)
                 if connection.status.cluster_id:
                     break
@@ -249,6 +323,14 @@ class Servers:
         """Return when a server failed; what was long ago doesn't count."""
         failed_at = self._failed_at.get(address, -math.inf)
         return failed_at if self._driver.now() < failed_at + _AVOIDED_SECONDS else -math.inf
+
+
+def _leader_in(status: ServerStatus) -> list[Address]:
+    """Return the leader's address, if the status names one."""
+    try:
+        return [Address.parse(each.client) for each in status.servers if each.id == status.leader]
+    except (TypeError, ValueError, AttributeError):
+        return []
 
 
 def _sign_in(user: str, token: str) -> SignIn:

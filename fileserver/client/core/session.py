@@ -275,7 +275,9 @@ class Session:
             else:
                 await _exchange(sendable, connection, retries)
                 if type(first.request) is GetStatus and first.error is None:
-                    self.servers.learn_cluster(status_in(first.reply), connection)
+                    status = status_in(first.reply)
+                    await self.servers.refuse_rival(status, connection, retries.check_until)
+                    self.servers.learn_cluster(status, connection)
         except (AttemptError, ClientError) as failure:
             _fail_all(calls, connection, failure)
         except BaseException:
@@ -304,9 +306,12 @@ class Session:
         earlier = connection.status
         try:
             await connection.check(retries.check_until)
-        finally:  # A server that has lost contact with the leader still knows where to find the others.
+        except AttemptError:  # A server that has lost contact with the leader still knows where to find the others.
             if connection.status is not earlier:
                 self.servers.learn_members(connection.status, connection)
+            raise
+        await self.servers.refuse_rival(connection.status, connection, retries.check_until)
+        self.servers.learn_members(connection.status, connection)
 
     async def _pause_or_give_up(self, failure: AttemptError, retries: Retries) -> None:
         """Wait until the next attempt is due. Raise ClientError if there won't be one."""

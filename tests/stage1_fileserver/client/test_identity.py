@@ -108,6 +108,54 @@ async def test_neither_silence_nor_a_leftover_server_replaces_the_cluster(mishap
             assert (client.session.servers.cluster_id, client.session.servers.replacements) == ("a", 0)
 
 
+def rivals(*, is_drill, new_ids=(2,)):
+    """Return the leader of an old cluster, and a server that was recovered from the directory of its server 2."""
+    members = [{"id": 1, "alive": True}, {"id": 2, "alive": is_drill}, {"id": 3, "alive": True}]
+    old = Member("a", *[FOUND] * 9, id=1, servers=members)
+    new = Member("b", *[FOUND] * 9, id=2, leader=2, servers=[{"id": each} for each in new_ids], predecessors=["a"])
+    return old, new
+
+
+async def reconnect_often(client):
+    for _ in range(4):
+        await in_thread(lambda: client.stat("a"))
+        client.close()
+
+
+@pytest.mark.parametrize("new_ids", [(2,), (1, 2, 3)])
+async def test_a_client_never_returns_from_a_successor_to_the_old_cluster(new_ids):
+    old, new = rivals(is_drill=False, new_ids=new_ids)
+    async with scripted(old, new) as given:
+        with Client(given) as client:
+            await reconnect_often(client)
+    assert len(old.requests) == 1
+    assert len(new.requests) == 3
+
+
+@pytest.mark.parametrize("order", [1, -1])
+async def test_a_recovered_copy_gets_no_requests_even_during_an_election(order):
+    production, copy = rivals(is_drill=True)
+    async with scripted(production, copy) as given:
+        with Client(given[::order]) as client:
+            await reconnect_often(client)
+            production.status["leader"] = None
+            for _ in given:
+                assert (await in_thread(client.status))["cluster_id"] == "a"
+                client.close()
+    assert not copy.requests
+
+
+async def test_a_client_returns_once_the_recovered_server_has_rejoined_the_old_cluster():
+    old, new = rivals(is_drill=False)
+    async with scripted(new, old) as given:
+        with Client(given) as client:
+            await in_thread(lambda: client.stat("a"))
+            client.close()
+            old.status["servers"][1]["alive"] = True
+            await reconnect_often(client)
+    assert len(new.requests) == 1
+
+
 class Late(Member):
     """A server that holds back its reply to one request."""
 
