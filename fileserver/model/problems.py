@@ -180,7 +180,11 @@ def _room(status: ServerStatus, server: str) -> _Found:
 def _content(status: ServerStatus, server: str) -> _Found:
     if damaged := status.content.damaged_files:
         message = f"{server} has damaged content that no other server has replaced yet (files: {damaged})"
-        yield "content_damaged", message, "Start the servers that are down. `bin/fs backup` names files that are lost."
+        advice = (
+            "Start the servers that are down. `bin/fs backup` names files that are lost. "
+            "Rewrite or delete those, and then drop their earlier versions with `bin/fs purge NAME`."
+        )
+        yield "content_damaged", message, advice
 
 
 def _peers(status: ServerStatus, server: str) -> _Found:

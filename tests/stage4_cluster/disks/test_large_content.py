@@ -371,6 +371,26 @@ async def test_content_that_no_server_has_is_named_and_never_served(make_cluster
     await check_files(cluster, 1, FILES)
 
 
+@pytest.mark.usefixtures("released_only")
+async def test_purging_lost_files_clears_the_damage_report(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, **{**ON_DISK, "history_bytes": 64 * MIB})
+    await cluster.start()
+    await write_out_of_the_log(cluster, {"rewritten": noise(1, 200_000), "deleted": noise(2, 200_000)})
+    await cluster.stop(1)
+    for blob in blobs_of(cluster, 1)[:2]:
+        blob.unlink()
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.write("rewritten", b"new")
+        await client.delete("deleted")
+    await until_content(cluster, damaged_files=2)
+    for name in "rewritten", "deleted":
+        status, said = fs(cluster, "purge", name)
+        assert status == 0, said
+    await until_content(cluster, damaged_files=0)
+    await check_files(cluster, 1, {"rewritten": b"new"})
+
+
 async def test_a_copy_replaces_the_lost_files_of_its_target(make_cluster: MakeCluster) -> None:
     source, target = make_cluster(1, **ON_DISK), make_cluster(1, **ON_DISK)
     files = {"a": noise(1, 200_000), "b": noise(2, 200_000)}
