@@ -111,7 +111,8 @@ def change(client: Client, chance: Random) -> None:
         lambda: client.set_attributes(name, {"colour": str(len(content))}),
         lambda: client.purge(name, chance.choice(client.versions(name)).version),
     )
-    with suppress(NoSuchFileError, VersionError, BadRequestError):
+    # The client raises ValueError if the target of a rename or a copy is a folder.
+    with suppress(NoSuchFileError, VersionError, BadRequestError, ValueError):
         chance.choice(changes)()
 
 
