@@ -112,7 +112,7 @@ class Series:
     _warn: Callable[[str], None]
 
     def add(self, client: Client, progress: Progress, query: queries.Dump = EVERYTHING) -> Saved:
-        """Make a backup, and point ``latest`` to it. Raises ClientError."""
+        """Make a backup, and point ``latest`` to it unless the cluster awaits its restore. Raises ClientError."""
         for _ in range(ATTEMPTS - 1):
             with suppress(Interrupted):
                 return self._attempt(client, progress, query)
@@ -148,7 +148,7 @@ class Series:
         """Warn if a backup has a higher version than the latest one. This needs no lock."""
         version, path = max(((it.summary.version, it.path) for it in self._members()), default=(0, None))
         if version > latest:
-            why = f"the latest backup has only {latest}, so it may be of an abandoned, a new or another cluster"
+            why = f"this backup has only {latest}, so it may be of an abandoned, a new or another cluster"
             advice = "--keep removes no backup with a higher version; move those away if you don't need them"
             self._warn(f"warning: {path} has version {version}, but {why}. {advice}")
 
@@ -185,13 +185,24 @@ class Series:
             _rename(incomplete, path)
         if not FileSystems().can_flush_whole(path.stat().st_dev):
             _await_files(path)
-        self._point_to(path)
+        if self._awaits_restore(path):
+            self._warn(f"warning: {self._directory / LATEST} wasn't moved, because the cluster is new and has no files")
+        else:
+            self._point_to(path)
         self.warn_if_behind(dump.head.version)
         if writer.copied:
             self._warn(f"unchanged files were copied, because hard links can't be made here: {writer.copied:,}")
         if writer.displaced:
             self._warn(f"files whose paths can't be local paths are listed in {path}/manifest: {writer.displaced:,}")
         return Saved(path, dump, writer.fetched_bytes)
+
+    def _awaits_restore(self, path: Path) -> bool:
+        """Return whether a new backup is of an empty replacement. Deleting all files would have raised the version."""
+        new = summary_of(path)
+        latest = summary_of(self._directory / LATEST)
+        if new is None or latest is None:
+            return False
+        return not new.files and new.version < latest.version
 
     def _keep_owner(self, descriptor: int, previous: Path) -> None:
         """Give a backup that root has made to the owner of the series, whose job has to read and remove it."""

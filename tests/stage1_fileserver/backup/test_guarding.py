@@ -91,7 +91,8 @@ def test_a_restore_warns_if_latest_has_a_lower_version_than_another_backup(clien
     older, real = nights(client, tmp_path, (1, 2))
     with standalone_server() as address, Client([address]) as new:
         fs = "fs", "--servers", str(address)
-        back_up(new, tmp_path)  # The nightly job was faster than the operator.
+        new.write("early", "")
+        back_up(new, tmp_path)  # A client and the nightly job were faster than the operator.
         assert f"warning: {real} has version" in invoke(*fs, "restore", tmp_path / "latest", *options).stderr.decode()
         back_up(client, tmp_path)
         assert [invoke(*fs, "restore", "--check", it).stderr for it in (older, tmp_path / "latest")] == [b"", b""]
@@ -247,3 +248,12 @@ def test_an_empty_file_is_uploaded_before_its_backup_is_renamed(client, rclone, 
         monkeypatch.setattr(os, "fsync", lambda file: (stack.callback(os.close, os.dup(file)), fsync(file)))
         saved = back_up(client, rclone / "quintet")
         assert check(rclone.with_name("cloud") / "quintet" / saved.path.name).files == 3
+
+
+def test_latest_does_not_move_to_a_cluster_that_awaits_its_restore(client, tmp_path, capsys):
+    real = back_up(client, tmp_path).path
+    with new_cluster() as new:
+        for _ in range(2):
+            back_up(new, tmp_path, keep=1)
+            assert "wasn't moved" in capsys.readouterr().out
+    assert (tmp_path / "latest").resolve(strict=True) == real
