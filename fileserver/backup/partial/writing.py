@@ -34,7 +34,7 @@ from fileserver.model.answers import Details, Excerpt
 from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
-from fileserver.model.files import PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
+from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
@@ -82,11 +82,14 @@ class _Step(NamedTuple):
         """Whether only the content could differ. The protocol doesn't show memcached's flags."""
         present = self.present
         saved = self.entry.file
-        return (
-            present is not None
-            and (present.size, bool(present.deadline_us)) == (saved.size, bool(saved.deadline_us))
-            and with_flags(0, present.attributes) == with_flags(0, self.attributes)
+        if present is None or present.size != saved.size or bool(present.deadline_us) != bool(saved.deadline_us):
+            return False
+        # Servers drop checksums that they can't confirm, so writing the file again wouldn't bring those back.
+        stored = dict(present.attributes)
+        expected = tuple(
+            (key, text) for key, text in self.attributes if key in stored or not key.startswith(CHECKSUM_PREFIX)
         )
+        return with_flags(0, present.attributes) == with_flags(0, expected)
 
     @property
     def is_touched_folder(self) -> bool:
