@@ -436,3 +436,23 @@ def test_a_date_that_is_still_to_come_gets_a_warning(fs, client, days):
     done = fs("read", "future/f", "--at", (datetime.now(UTC) + timedelta(days)).isoformat())
     assert (done.returncode, done.stdout) == (0, b"x")
     assert b"is still to come, so it means the present" in done.stderr
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_rule", [True, False])
+@pytest.mark.parametrize("recursive", [True, False])
+def test_purge_names_all_temporary_files_of_atomic_saves(fs, client, has_rule, recursive):
+    top = f"atomic-{has_rule}-{recursive}"
+    settings = f"{top}/app/settings"
+    if has_rule:
+        client.keep(f"{top}/")
+    client.write(f"{top}/unrelated", "x")
+    client.write(f"{top}/first", "password")
+    client.rename(f"{top}/first", f"{top}/second")
+    client.rename(f"{top}/second", settings)
+    client.rename(settings, f"{top}/away")
+    client.write(settings, "clean")
+    client.delete(f"{top}/unrelated")
+    client.delete(f"{top}/away")
+    done = fs("purge", "-r", f"{top}/app") if recursive else fs("purge", settings)
+    assert sorted(re.findall(rf"purge {top}/(\w+)", done.stderr.decode())) == ["away", "first", "second"]

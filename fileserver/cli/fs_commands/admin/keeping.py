@@ -26,6 +26,7 @@ from fileserver.cli.units import Days
 from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
 from fileserver.client.arguments import keep_command
 from fileserver.client.history.former_names import earlier_versions, former_name, former_name_outside, last_rename
+from fileserver.client.history.other_names import other_names
 from fileserver.client.results import ruled
 from fileserver.client.session import rule_set_in, run, versions_in
 from fileserver.model.commands import SetRule
@@ -190,6 +191,7 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     with cluster.connected() as client:
         encoded = find_name(client, name, destroys=True)
         # The purge removes the traces of a rename.
+        others = other_names(client.session, encoded, recursive=recursive, version=version)
         note = None
         if recursive:
             note = _note_on_move(client, with_slash(encoded))
@@ -199,6 +201,11 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
     if note:
         warn(note)
+    for other in others:
+        text = shown(other.decode("utf-8", "replace"), sys.stderr)
+        command = command_line("purge", text)
+        if not (note and note.endswith(command)):
+            warn(f"warning: a rename has left versions under {text}; to remove them, run {command}")
 
 
 def _note_on_rename(client: Client, name: bytes) -> str | None:
