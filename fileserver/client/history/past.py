@@ -95,6 +95,11 @@ async def _ask(
 ) -> Instant:
     if isinstance(when, DateOfAge):
         when -= await _own_skew(session)
+    elif isinstance(when, datetime):
+        from fileserver.client.history.stale_dates import refuse_stale_date  # noqa: PLC0415 - few programs need it
+
+        status = status_in(await session.call(GetStatus()))
+        refuse_stale_date(when, status, datetime.now(UTC))
     number = when if isinstance(when, int) else max((when - _EPOCH) // timedelta(microseconds=1), 0)
     query = FindInstant(Partly(number) if partly else number, isinstance(when, datetime), is_prefix, name)
     found = expect(FoundInstant, await session.call(query))

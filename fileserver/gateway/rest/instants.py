@@ -13,7 +13,8 @@ import attrs
 
 from fileserver.client.errors import GoneError, UnknownPastError
 from fileserver.client.history.dates import parse_date
-from fileserver.client.session import expect, rule_set_in
+from fileserver.client.history.stale_dates import refuse_stale_date
+from fileserver.client.session import expect, rule_set_in, status_in
 from fileserver.gateway.rest.arguments import number
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
@@ -21,7 +22,7 @@ from fileserver.model.answers import FoundInstant
 from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import Instant, Partly, RuleState, Unknown
 from fileserver.model.names import path_of
-from fileserver.model.queries import FindInstant, ListRules
+from fileserver.model.queries import FindInstant, GetStatus, ListRules
 from fileserver.protocol.details import format_date
 
 _LOST_PLUS: Final = re.compile(r"(\d:\d\d(?:\.\d+)?) (?=\d\d:\d\d$)")
@@ -88,7 +89,9 @@ class Past:
         text = given.get("at", b"")
         is_date = not text.isdigit()
         if is_date:
-            when = _date_us(text)
+            date = _date(text)
+            refuse_stale_date(date, status_in(await self._upstream.call(GetStatus())))
+            when = max(0, (date - _EPOCH) // timedelta(microseconds=1))
         else:
             when = number(given, "at") or 0
         async with self.explaining():
@@ -127,10 +130,10 @@ class Past:
         return expect(FoundInstant, reply[-1] if isinstance(reply, list) else reply)
 
 
-def _date_us(text: bytes) -> int:
+def _date(text: bytes) -> datetime:
     """Parse a date. It needs a time zone, because the server's may not be the client's."""
     with suppress(ValueError):
         if date := parse_date(_LOST_PLUS.sub(r"\1+", text.decode()), needs_zone=True):
-            return max(0, (date - _EPOCH) // timedelta(microseconds=1))
+            return date
     why = "at must be a version, or a date with a time zone such as 2026-05-04T09:00:00Z"
     raise Problem(HTTPStatus.BAD_REQUEST, f"{why}; it is {text.decode('utf-8', 'replace')!r}")

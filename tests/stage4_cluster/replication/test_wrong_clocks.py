@@ -4,10 +4,11 @@ import json
 import time
 from contextlib import ExitStack, closing
 from datetime import datetime, timedelta
+from http.client import HTTPConnection
 
 import pytest
 
-from fileserver.client import AsyncClient, NoSuchFileError, UnknownPastError
+from fileserver.client import AsyncClient, BadRequestError, NoSuchFileError, UnknownPastError
 from fileserver.lab.torture.preload import Controls, build_library
 from tests.support.clusters import eventually, run_program
 from tests.support.forks import NOT_FORKED
@@ -83,3 +84,22 @@ async def test_neither_a_wrong_leader_nor_a_jump_everywhere_is_believed(make_clu
     for clock in clocks.values():
         clock.set_clock(sign * ERROR_SECONDS * 10**6)
     await check_dates_and_rules(cluster, b"everywhere")
+
+
+async def test_after_a_pause_a_date_does_not_select_later_changes(make_cluster, clocks):
+    cluster = make_cluster(1)
+    clocks[1].set_clock(-ERROR_SECONDS * 10**6)
+    cluster.variables = NOT_FORKED | clocks[1].environment()
+    await cluster.start()
+    async with AsyncClient(f"127.0.0.1:{cluster.port(1)}") as client:
+        await client.keep("b/")
+        clocks[1].set_clock(0)
+        before = datetime.now().astimezone()
+        await client.write("b/k", "mistake")
+        with pytest.raises(BadRequestError, match="give a version"):
+            await client.read("b/k", at=before)
+    with closing(HTTPConnection("127.0.0.1", cluster.port(1) + 100)) as http:
+        http.request("GET", f"/files/b/k?at=@{before.timestamp()}")
+        response = http.getresponse()
+        assert response.status == 400
+        assert b"give a version" in response.read()
