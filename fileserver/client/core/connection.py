@@ -35,7 +35,7 @@ from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, VersionPage
 from fileserver.model.commands import DECLARATIONS, Proposal
 from fileserver.model.errors import NotApplied, Reason
-from fileserver.model.queries import GetStatus, Locate
+from fileserver.model.queries import GetStatus, ListFiles, Locate
 from fileserver.model.s3.puts import small_put_in
 from fileserver.model.status import ServerStatus
 from fileserver.protocol.encoder import encode_line, encode_put
@@ -51,6 +51,8 @@ _REFUSAL_SECONDS: Final = 0.05
 """How long to wait for the reason if the server closes the connection while a request is being sent."""
 _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
+_SECONDS_PER_LISTED_FILE: Final = 0.0002
+"""About ten times what an idle server needs."""
 _LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, End))
 _CLOSING: Final = (BadRequestError, DamagedContentError)
 """The refusals that explain why a server closes the connection in the middle of a batch."""
@@ -283,6 +285,29 @@ class Connection:
             pages.append(item)
             item = await stream.receive(silence_seconds)
         return pages if type(item) is End else item
+
+    def listing_seconds(self, request: Request) -> float:
+        """Return how long the server may work on a whole listing, even if the timeout is shorter.
+
+        The reply begins with its size, so the server can send nothing until the listing is complete.
+        """
+        if type(request) is not ListFiles or request.limit is not None:
+            return 0.0
+        entries = self.status.files
+        if request.at is not None:
+            entries += self.status.space.kept_versions
+        return entries * _SECONDS_PER_LISTED_FILE
+
+    async def wait_for_listing(self, request: Request, silence_seconds: float) -> None:
+        """Wait until the reply to a whole listing begins, as long as the server works."""
+        reply_seconds = self.listing_seconds(request)
+        if reply_seconds <= silence_seconds:
+            return
+        asked_at = self.now()
+        try:
+            await self.stream.fill(silence_seconds)
+        except LateReplyError as error:
+            await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
 
     async def _wait_while_working(
         self, late: LateReplyError, asked_at: float, reply_seconds: float, silence_seconds: float

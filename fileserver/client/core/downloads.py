@@ -23,6 +23,7 @@ from fileserver.model.answers import (
     Watching,
 )
 from fileserver.model.contents import bytes_of
+from fileserver.model.queries import ListFiles
 from fileserver.protocol.reply_parser import End, Item, Streamed
 from fileserver.protocol.requests import Request
 
@@ -84,6 +85,8 @@ class Download(Loan):
         """Send a query, and wait for the first item of its reply. Raises AttemptError as well."""
         download = cls(connection, silence_seconds, release)
         await connection.stream.send(encode(query), silence_seconds)
+        if type(query) is ListFiles:
+            await connection.wait_for_listing(query, silence_seconds)
         item = await connection.stream.receive(silence_seconds, whole=False)
         download._has_more_items = isinstance(download._take(item), _BEGINNINGS)
         return download

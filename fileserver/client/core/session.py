@@ -436,6 +436,7 @@ def _exchange(calls: Sequence[Call], connection: Connection, retries: Retries) -
     if retries.is_long:
         reply_seconds = retries.left_seconds
         connection.stream.stall_seconds_max = reply_seconds / 2  # Leave time for another server.
+        reply_seconds = max(reply_seconds, connection.listing_seconds(calls[0].request))
     else:
         reply_seconds = silence_seconds
         connection.stream.stall_seconds_max = 0.0
