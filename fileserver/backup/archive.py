@@ -12,7 +12,8 @@ and the dates of renames), cut into blocks that are protected by checksums::
 A file whose content was lost has only a line ``LOST <name>``, as in the reply to ``salvage``.
 
 A changed, missing or misplaced byte is noticed in its block, and no later block can be verified then. The last 32 bytes
-are what ``head -c -32 FILE | sha256sum`` shows.
+are what ``head -c -32 FILE | sha256sum`` shows. In format 4, an index follows the dump, so that the rest of a damaged
+file can still be verified (:mod:`~fileserver.backup.record_index`).
 """
 
 from __future__ import annotations
@@ -26,10 +27,13 @@ from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX
 
 _FIRST_WORDS: Final = b"quintet backup "
 _FIRST_LINES: Final = {number: _FIRST_WORDS + b"%d\n" % number for number in (1, 2, 3, 4)}
-_BLOCK_BYTES: Final = 1024 * 1024
-_BLOCK_BYTES_MAX: Final = ALL_SETTINGS_BYTES_MAX + _BLOCK_BYTES
+BLOCK_BYTES: Final = 1024 * 1024
+_BLOCK_BYTES_MAX: Final = ALL_SETTINGS_BYTES_MAX + BLOCK_BYTES
 """Earlier releases wrote all settings into one block, although they can read only blocks of 4 MiB."""
-_SIZE_BYTES: Final = 4
+SIZE_BYTES: Final = 4
+CHECKSUM_BYTES: Final = 32
+FRAME_BYTES: Final = SIZE_BYTES + CHECKSUM_BYTES
+FIRST_LINE_BYTES: Final = len(_FIRST_LINES[1])
 
 
 class BadBackup(Exception):
@@ -45,6 +49,7 @@ class ArchiveWriter:
         self._file: Final = file
         self._digest: Final = sha256()
         self._block: Final = bytearray()
+        self.data_bytes = 0
         if has_origins:
             format_number = 4
         elif has_rules:
@@ -55,21 +60,29 @@ class ArchiveWriter:
             format_number = 1
         self._write_through(_FIRST_LINES[format_number])
 
-    def write(self, data: bytes) -> None:
+    def write(self, data: bytes | bytearray) -> None:
         """Add data of any size."""
-        for start in range(0, len(data), _BLOCK_BYTES):
-            self._block.extend(data[start : start + _BLOCK_BYTES])
-            if len(self._block) >= _BLOCK_BYTES:
+        self.data_bytes += len(data)
+        start = 0
+        while start < len(data):
+            end = start + BLOCK_BYTES - len(self._block)
+            self._block.extend(data[start:end])
+            if len(self._block) == BLOCK_BYTES:
                 self._end_block()
+            start = end
+
+    def begin_block(self) -> None:
+        """Put further data into a new block."""
+        if self._block:
+            self._end_block()
 
     def finish(self) -> None:
         """Write what is left, and the empty block at the end."""
-        if self._block:
-            self._end_block()
+        self.begin_block()
         self._end_block()
 
     def _end_block(self) -> None:
-        self._write_through(len(self._block).to_bytes(_SIZE_BYTES, "big"))
+        self._write_through(len(self._block).to_bytes(SIZE_BYTES, "big"))
         self._write_through(bytes(self._block))
         self._write_through(self._digest.digest())
         self._block.clear()
@@ -84,7 +97,7 @@ class ArchiveReader:
 
     def __init__(self, file: BinaryIO) -> None:
         """Read the first line of the file."""
-        first_line = file.read(len(_FIRST_LINES[1]))
+        first_line = file.read(FIRST_LINE_BYTES)
         if not first_line.startswith(_FIRST_WORDS):
             raise BadBackup("it isn't a backup made by fs backup")
         if first_line not in _FIRST_LINES.values():
@@ -97,22 +110,26 @@ class ArchiveReader:
         """The checksum of the last intact block; in the end, that of the whole file."""
         self.damage = ""
         """Where the first wrong checksum is."""
+        self.block_sizes: Final[list[int]] = []
+        self.intact_blocks = 0
 
     def pieces(self, *, passes_damage: bool = False) -> Iterator[bytes]:
         """Yield the data. Raises BadBackup if the end is missing or, without ``passes_damage``, a checksum is wrong."""
         while True:
             start = self._offset
-            size_bytes = int.from_bytes(self._read(_SIZE_BYTES), "big")
+            size_bytes = int.from_bytes(self._read(SIZE_BYTES), "big")
             if size_bytes > _BLOCK_BYTES_MAX:
                 raise BadBackup(f"it is damaged at byte {start}")
             block = self._read(size_bytes)
             checksum = self._digest.digest()
             if self._read(len(checksum)) == checksum:
                 self.checksum = checksum
+                self.intact_blocks += 1
             elif not self.damage:
                 self.damage = f"it is damaged between byte {start} and byte {self._offset}"
                 if not passes_damage:
                     raise BadBackup(self.damage)
+            self.block_sizes.append(size_bytes)
             if not block:
                 break
             yield from (block[at : at + PIECE_BYTES] for at in range(0, size_bytes, PIECE_BYTES))

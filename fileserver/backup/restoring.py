@@ -30,6 +30,7 @@ from fileserver.client.errors import UnsupportedError
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.session import expect, run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, SetRule
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import File, Name, fold_origin
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.rule_set import SKIPPED, skipped_between
@@ -56,6 +57,14 @@ class ClusterTooOld(Exception):
     """The cluster version is too low to store all of a backup."""
 
 
+class FileTooLarge(Exception):
+    """The cluster's ``max_file_bytes`` is too low for a file or a kept version of the backup."""
+
+    def __init__(self, name: Name, needed_bytes: int, limit_bytes: int) -> None:
+        super().__init__(f"needs a max_file_bytes of at least {needed_bytes}, but the cluster's is {limit_bytes}")
+        self.name: Final = name
+
+
 @attrs.define
 class Tally:
     """What a cluster must have after a restore."""
@@ -64,6 +73,17 @@ class Tally:
     expiring_files: int = 0
     shortest_exptime: float = math.inf
     kept_versions: int = 0
+    largest: Name = b""
+    needed_file_bytes: int = 0
+    """The lowest ``max_file_bytes`` that admits the `largest` file or row."""
+
+    def add_size(self, name: Name, size_bytes: int) -> None:
+        """Note the size of a file or a row."""
+        if SEPARATOR in name:  # Servers allow a row this much more, for the header of an undo record.
+            size_bytes -= PIECE_BYTES
+        if size_bytes > self.needed_file_bytes:
+            self.largest = name
+            self.needed_file_bytes = size_bytes
 
     def add(self, name: Name, file: File) -> None:
         """Count a file or a row of a dump. Raises ValueError."""
@@ -108,6 +128,9 @@ class Backup:
     missing_files: int = 0
     """With `missing_versions`, how much of the backup the cluster lacked at the end of the restore."""
     missing_versions: int = 0
+    unverified: Collection[Name] = ()
+    """What follows the damage in a backup file that has no index."""
+    warnings: Collection[str] = ()
 
 
 def check(place: Place, *, salvages: bool = False) -> Backup:
@@ -128,8 +151,9 @@ def _check(source: OpenBackup, *, may_reread: bool = True) -> Backup:
     tally = Tally()
     try:
         for page in dump.checked_pages():
-            for each in page.files:
-                tally.add(*each)
+            for name, file in page.files:
+                tally.add(name, file)
+                tally.add_size(name, source.size_of(file))
         gaps = [*map(gap_without, dump.lost_versions)]
     except (ProtocolError, ValueError) as error:
         raise BadBackup("its files are malformed") from error
@@ -157,6 +181,8 @@ def _check(source: OpenBackup, *, may_reread: bool = True) -> Backup:
         has_origins=dump.head.has_origins,
         tally=tally,
         damaged=damaged,
+        unverified=source.unverified,
+        warnings=source.warnings,
         lost=tuple(name for name in dump.lost if name not in source.damaged),
         lost_versions=(*dump.lost_versions, *orphans),
     )
@@ -168,6 +194,7 @@ def restore(client: Client, place: Place, progress: Progress, *, salvages: bool 
     Raises:
         BadBackup: it is damaged or isn't a backup.
         ClusterTooOld: the cluster has to be upgraded first.
+        FileTooLarge: the cluster needs a higher limit first.
         NotEmpty: the cluster isn't new, or was changed in the meantime.
     """
     with opened(place, salvages=salvages) as source:
@@ -179,6 +206,9 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
     settings = backup.settings
     if backup.has_origins or settings.rule_set or settings.rows or settings.has_new_users:
         _require_upgraded(client)
+    limit_bytes = status_of(client).max_file_bytes
+    if limit_bytes and backup.tally.needed_file_bytes > limit_bytes:
+        raise FileTooLarge(backup.tally.largest, backup.tally.needed_file_bytes, limit_bytes)
     name = backup.checksum.encode()
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
     try:

@@ -12,12 +12,14 @@ from typing import BinaryIO, Final
 from fileserver.backup.archive import ArchiveWriter, BadBackup
 from fileserver.backup.dumps import DumpedFiles, Interrupted, dump_of
 from fileserver.backup.progress import Progress
+from fileserver.backup.record_index import IndexWriter
 from fileserver.backup.restoring import check
 from fileserver.backup.sources import opened
 from fileserver.client import BadRequestError, Client, ProtocolError, UnsupportedError
 from fileserver.client.session import run
 from fileserver.host.durable_file import new_file
 from fileserver.model import queries
+from fileserver.model.answers import FilePage
 from fileserver.model.commands import NoteBackup
 from fileserver.model.contents import loaded_pieces
 from fileserver.model.errors import Reason
@@ -136,18 +138,18 @@ def _write(dump: DumpedFiles, output: BinaryIO, progress: Progress) -> None:
     has_rules = bool(ClusterSettings.parse(dump.head.settings).rule_set)
     has_origins = dump.head.has_origins
     archive = ArchiveWriter(output, has_details=has_details, has_rules=has_rules, has_origins=has_origins)
-    write = archive.write
-    for piece in encode_dump_head(dump.head):
-        write(piece)
+    writer = IndexWriter(archive, b"".join(encode_dump_head(dump.head)))
     for page in chain(first, pages):
-        encoded = encode_dumped_files(page, with_details=has_details, with_origins=has_origins)
-        *pieces, last_piece = loaded_pieces(tuple(encoded))
-        for piece in chain(pieces, dump.pieces()):  # The content of a large file belongs in front of the last line end.
-            write(piece)
-        write(last_piece)
-        for _, file in page.files:
+        for name, file in page.files:
+            alone = FilePage([(name, file)], page.clock_us)
+            encoded = encode_dumped_files(alone, with_details=has_details, with_origins=has_origins)
+            *pieces, last_piece = loaded_pieces(tuple(encoded))
+            # The content of a large file belongs in front of the last line end.
+            writer.write_record(chain(pieces, dump.pieces(), [last_piece]))
             progress.add(file.size)
     for name in (*dump.lost, *dump.lost_versions):
-        write(encode_lost_file(name))
-    write(END)
+        writer.write_record([encode_lost_file(name)])
+    archive.write(END)
+    if has_origins:  # The earlier formats stay exactly as their releases wrote them.
+        writer.write_index()
     archive.finish()

@@ -9,25 +9,21 @@ import stat
 import tempfile
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
-from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO, Final, TypeAlias
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.backup.dumps import DumpedFiles, items_in
 from fileserver.backup.manifest import MANIFEST, Manifest, Record
-from fileserver.client import ProtocolError
+from fileserver.backup.salvaging import Salvage
 from fileserver.host.durable_file import opened_directory
 from fileserver.model.answers import FilePage
 from fileserver.model.contents import PIECE_BYTES, bytes_of
-from fileserver.model.files import Name
-from fileserver.protocol.reply_parser import End, Item, Streamed
-from fileserver.store.tables.kept.dump_view import SEPARATOR
-
-UNNAMED: Final = b"(any further files)"
+from fileserver.model.files import File, Name
+from fileserver.protocol.reply_parser import Item, Streamed
 
 
 class DamagedContent(BadBackup):
@@ -44,7 +40,15 @@ class OpenBackup(ABC):
     damaged: Mapping[Name, str] = {}
     """What `salvage` has left out, with the reasons."""
     is_cut = False
-    """Whether that is everything from some point on. If names may be missing, `damaged` has `UNNAMED`."""
+    """Whether kept versions of unknown files may be missing. If names may be missing, `damaged` has `UNNAMED`."""
+    unverified: Collection[Name] = ()
+    """What `salvage` has kept although no checksum vouches for it."""
+    warnings: Sequence[str] = ()
+    """What else the user has to know after `salvage`."""
+
+    def size_of(self, file: File) -> int:
+        """Return the real size of a file in the `outline`."""
+        return file.size
 
     @abstractmethod
     def salvage(self) -> None:
@@ -90,63 +94,48 @@ def why_absent(lost: Iterable[Name], damaged: Mapping[Name, str]) -> dict[Name, 
 
 
 class _FileSource(OpenBackup):
-    _intact_items: int | None = None
+    _salvage: Salvage | None = None
 
     def __init__(self, file: BinaryIO) -> None:
         self._file: Final = file
         self._start: Final = file.tell() if file.seekable() else None
 
-    def _read(self, *, passes_damage: bool = False) -> Iterator[Item]:
+    def _rewind(self, *, passes_damage: bool = False) -> None:
         if self._start is not None:
             self._file.seek(self._start)
         self._archive = ArchiveReader(self._file)
         self._pieces = self._archive.pieces(passes_damage=passes_damage)
-        return items_in(self._pieces)
 
     def dump(self) -> DumpedFiles:
-        return DumpedFiles(chain(islice(self._read(), self._intact_items), [End()]), self.damaged)
+        if self._salvage:
+            return DumpedFiles(items_in(self._salvage.pieces()))
+        self._rewind()
+        return DumpedFiles(items_in(self._pieces))
 
     def verify(self) -> str:
-        try:
-            deque(self._pieces, maxlen=0)
-        except BadBackup:
-            if not self._intact_items:  # After a salvage, damage is expected.
-                raise
+        if self._salvage:
+            return self._salvage.checksum
+        deque(self._pieces, maxlen=0)
         return self._archive.checksum.hex()
 
     def salvage(self) -> None:
-        """Keep what precedes the damage, and read on only for names. A kept version may need the list at the end."""
-        items = self._read(passes_damage=True)
-        left_bytes = 0
-        why = ""
-        unverified_files: list[Name] = []
-        kept_versions: list[Name] = []
+        self._rewind(passes_damage=True)
         try:
-            for count, each in enumerate(items, 1):
-                item = each.item if isinstance(each, Streamed) else each
-                if isinstance(each, Streamed):
-                    left_bytes = each.size_bytes
-                elif isinstance(each, bytes):
-                    left_bytes -= len(each)
-                if isinstance(item, FilePage):
-                    unverified_files += [name for name, _ in item.files if SEPARATOR not in name]
-                    kept_versions += [name for name, _ in item.files if SEPARATOR in name]
-                if not (left_bytes or self._archive.damage):
-                    self._intact_items = count
-                    unverified_files = []
-                if isinstance(item, End):
-                    break
-        except (BadBackup, ProtocolError) as error:
-            why = str(error)
-            unverified_files.append(UNNAMED)
-        why = self._archive.damage or why
-        if why:
-            if not self._intact_items:
-                raise BadBackup(f"{why}, and nothing in a backup file can be verified from there on")
-            self.is_cut = True
-            self.damaged = dict.fromkeys(
-                unverified_files + kept_versions, f"a part of the backup can't be verified: {why}"
-            )
+            self.verify()
+            why = self._archive.damage
+        except BadBackup as error:
+            why = self._archive.damage or str(error)
+        if not why:
+            return
+        salvage = self._salvage = Salvage(self._file, self._start or 0, self._archive, why)
+        self.damaged = salvage.damaged
+        self.unverified = salvage.unverified
+        self.is_cut = salvage.lacks_unknown_versions
+        self.warnings = []
+        if not salvage.damaged:
+            self.warnings.append(f"nothing is missing from the backup, although {why}")
+        if not salvage.is_head_verified:
+            self.warnings.append("the backup's users, quotas and rules are in its damaged block: review them")
 
 
 class DirectorySource(OpenBackup):
@@ -175,6 +164,10 @@ class DirectorySource(OpenBackup):
     def outline(self) -> DumpedFiles:
         """Read only the manifest."""
         return DumpedFiles(items_in(self.manifest.pieces()), self.damaged)
+
+    def size_of(self, file: File) -> int:
+        """Return the size that the manifest records."""
+        return Record.parse(bytes_of(file.content)).size if file.size else 0
 
     def verify(self) -> str:
         """Read all content, unless `salvage` has done so."""

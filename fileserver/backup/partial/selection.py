@@ -15,7 +15,8 @@ from typing import Final, NamedTuple
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.dumps import DumpedFiles
 from fileserver.backup.manifest import Record
-from fileserver.backup.sources import UNNAMED, DirectorySource, OpenBackup, why_absent
+from fileserver.backup.salvaging import UNNAMED
+from fileserver.backup.sources import DirectorySource, OpenBackup, why_absent
 from fileserver.client import ProtocolError
 from fileserver.client.selection.kinds import kind_of
 from fileserver.model.contents import bytes_of, loaded_pieces
@@ -75,6 +76,9 @@ class ChosenFiles:
             raise BadBackup("its files are malformed") from error
         if not isinstance(source, DirectorySource):
             source.verify()
+        self.unverified: Final = [
+            name for name in source.unverified if SEPARATOR not in name and choice.target_of(name)
+        ]
         self.lost: Final[dict[Name, str]] = {}
         """The chosen files that can't be restored, with the reasons."""
         for name, why in why_absent(dump.lost, source.damaged).items():

@@ -75,7 +75,8 @@ def test_everything_comes_back_and_no_version_is_used_again(fs: Run, backup: Pat
 def test_a_damaged_backup_changes_nothing(backup: Path, new: Run, tmp_path: Path) -> None:
     content = backup.read_bytes()
     damaged = tmp_path / "damaged"
-    for number, bad in enumerate((content[:-1], content[:-100] + b"x" + content[-99:], b"", b"unrelated")):
+    flipped = content[:-100] + bytes([content[-100] ^ 1]) + content[-99:]
+    for number, bad in enumerate((content[:-1], flipped, b"", b"unrelated")):
         damaged.write_bytes(bad)
         done = new("restore", damaged)
         assert done.returncode == 2

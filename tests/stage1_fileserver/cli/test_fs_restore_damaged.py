@@ -9,11 +9,15 @@ from random import Random
 
 import pytest
 
+from fileserver.backup.archive import ArchiveWriter
 from fileserver.client import Client, GoneError, NoSuchFileError
+from fileserver.model.files import ETAG_ATTRIBUTE
 from fileserver.model.names import path_of
+from tests.stage1_fileserver.backup.test_salvaging import LARGE, backup_of, flipped
 from tests.stage1_fileserver.backup.test_series import rot
 from tests.support.programs import invoke
 from tests.support.standalone import standalone_server
+from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
 
@@ -113,18 +117,17 @@ def test_without_damage_the_option_changes_nothing(originals, name):
 
 
 @pytest.mark.parametrize("is_piped", [False, True])
-def test_a_file_gives_back_what_precedes_its_damage(originals, file, is_piped):
-    rot(file, -1000)
+def test_everything_else_comes_back_from_a_file(originals, file, is_piped):
+    rot(file, 100_000)
     source = {"content": file.read_bytes()} if is_piped else {}
     with cluster() as (client, fs):
         checked = fs("restore", "-" if is_piped else file, "--skip-damaged", "--check", **source)
         done = fs("restore", "-" if is_piped else file, "--skip-damaged", **source)
         assert (checked.returncode, done.returncode, left_out(checked)) == (5, 5, left_out(done))
-        assert {*left_out(done)} >= {*without("a", "b"), "k/price (a kept version)"}
-        assert contents(client) == {name: FILES[name] for name in "ab"}
+        assert left_out(done) == ["b"]
+        assert contents(client) == without("b")
         assert b"k/" in fs(*as_anna(originals), "keep").stdout
-        with pytest.raises(GoneError):  # Otherwise a revert would delete the file once it is written again.
-            client.read("k/price", at=1)
+        assert client.read("k/price", at=1).content == b"first"
 
 
 def test_a_file_that_ends_early_says_that_names_are_missing(file):
@@ -133,10 +136,12 @@ def test_a_file_that_ends_early_says_that_names_are_missing(file):
         done = fs("restore", file, "--skip-damaged")
         assert (done.returncode, left_out(done)) == (5, ["(any further files)", "b"])
         assert contents(client) == {"a": FILES["a"]}
+        with pytest.raises(GoneError):  # Otherwise a revert would delete the file once it is written again.
+            client.read("k/price", at=1)
 
 
 def test_without_its_beginning_or_its_manifest_nothing_is_restored(file, directory):
-    rot(file, 30)
+    rot(file, 3)
     rot(directory / "manifest", 30)
     with cluster() as (client, fs):
         assert [fs("restore", each, "--skip-damaged").returncode for each in (file, directory)] == [2, 2]
@@ -153,3 +158,46 @@ def test_only_reports_the_damage_among_the_chosen_files(file, directory):
             assert (done.returncode, left_out(done), contents(client)) == (5, ["c d"], {"b": FILES["b"]})
             with pytest.raises(NoSuchFileError):
                 client.read("c d")
+
+
+@pytest.mark.parametrize("line", [b" k/price\t", b" c%20d "])
+def test_a_corrupt_name_spares_the_versions_of_other_files(file, line):
+    rot(file, file.read_bytes().index(line) + 1)
+    with cluster() as (client, fs):
+        done = fs("restore", file, "--skip-damaged")
+        assert done.returncode == 5
+        assert b"incomplete" not in done.stderr
+        assert client.read("k/log", version=3).content == b"one"
+
+
+@pytest.mark.parametrize("options", [(), ("--only", "f39")])
+def test_a_file_without_an_index_warns_of_unverified_content(file, options):
+    file.write_bytes(flipped(backup_of(LARGE, has_index=False), 1_500_000))
+    with cluster() as (client, fs):
+        done = fs("restore", file, "--skip-damaged", *options)
+        assert done.returncode == 5
+        assert b"are unverified" in done.stderr
+        assert client.read("f39").content == LARGE[b"f39"]
+
+
+@pytest.mark.parametrize("name", ["file", "latest"])
+def test_an_oversized_file_is_refused_before_anything_changes(originals, name):
+    with server_without_raft(max_file_bytes=1_499_999) as server:
+        address = server.address()
+        done = invoke("fs", "--servers", str(address), "restore", originals / name)
+        assert done.returncode == 2
+        assert b"b needs a max_file_bytes of at least 1500000" in done.stderr
+        with Client([address]) as client:
+            assert client.write("a", "") == 1
+
+
+def test_a_false_checksum_does_not_make_a_restored_file_differ(file):
+    attributes = json.dumps({ETAG_ATTRIBUTE: "0" * 32}).encode()
+    with file.open("wb") as output:
+        archive = ArchiveWriter(output, has_origins=True)
+        archive.write(b"DUMP 1 1 1\r\nFILE 1 1 0 a @7 %b\r\nx\r\nEND\r\n" % attributes)
+        archive.finish()
+    with cluster() as (client, fs):
+        assert fs("restore", file, "--only", "a").returncode == 0
+        assert ETAG_ATTRIBUTE not in client.info("a").attributes
+        assert fs("restore", file, "--only", "a").returncode == 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Final
 
@@ -91,6 +91,14 @@ def fail_if_lost(lost: Sequence[Name], done: str) -> None:
     if lost:
         advice = "start the servers that are down, or write the lost files again from an earlier backup"
         fail(f"{counted(len(lost), 'file')} couldn't be {done}: {advice}", Exit.PARTLY_DONE)
+
+
+def warn_of_unverified(names: Collection[Name]) -> None:
+    """Say which files follow the damage in a backup file that has no index."""
+    if names:
+        first = min(names, key=lambda name: (SEPARATOR in name, name))
+        why = "this backup file has no index, so further damage would go unnoticed"
+        warn(f"warning: {len(names):,} files and kept versions, from {path_in_backup(first)} on, are unverified: {why}")
 
 
 def path_in_backup(name: Name) -> str:

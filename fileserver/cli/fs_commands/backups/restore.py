@@ -13,14 +13,21 @@ import click
 from fileserver import __version__
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.manifest import summary_of
-from fileserver.backup.restoring import Backup, ClusterTooOld, NotEmpty
+from fileserver.backup.restoring import Backup, ClusterTooOld, FileTooLarge, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.series import LATEST, Series
 from fileserver.backup.sources import DamagedContent, opened, why_absent
 from fileserver.cli.common import PathOption, fail, interruptible, warn
 from fileserver.cli.fs_commands.admin.users import shown_prefix
-from fileserver.cli.fs_commands.backups.reporting import Bar, counted, counted_settings, path_in_backup, told_how_far
+from fileserver.cli.fs_commands.backups.reporting import (
+    Bar,
+    counted,
+    counted_settings,
+    path_in_backup,
+    told_how_far,
+    warn_of_unverified,
+)
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -107,6 +114,8 @@ def restore(
         _fail_as_bad(name, error)
     except ClusterTooOld:
         fail(f"this cluster is too old to restore {name}: start all of its servers with release {__version__}")
+    except FileTooLarge as error:
+        fail(f"nothing was restored: {path_in_backup(error.name)} {error}; raise it on all servers, and try again")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
@@ -114,10 +123,17 @@ def restore(
     if not check:
         _tell_of_access(restored.settings)
         _warn_if_signed_out(cluster, restored.settings)
-    verdict = "intact" if restored.damaged else "in a good backup"
-    _report(restored, verdict if check else "restored", as_json=as_json)
-    if restored.damaged:
+    _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
+    if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
+
+
+def _verdict(checked: Backup) -> str:
+    if checked.unverified:
+        return "readable"
+    if checked.damaged or checked.warnings:
+        return "intact"
+    return "in a good backup"
 
 
 def _fail_as_bad(name: str, error: BadBackup) -> NoReturn:
@@ -158,6 +174,9 @@ def _report(restored: Backup, done: str, *, as_json: bool) -> None:
     """Say what was checked or restored, and fail if the cluster lacks some of it."""
     for name, why in why_absent((*restored.lost, *restored.lost_versions), restored.damaged).items():
         warn(f"{path_in_backup(name)}: {why}")
+    warn_of_unverified(restored.unverified)
+    for warning in restored.warnings:
+        warn(f"warning: {warning}")
     for bucket, rule in restored.disabled_rules:
         why = "its date has passed, so it would delete the restored files"
         warn(f"{path_in_backup(bucket)}: the lifecycle rule {rule!r} is now disabled: {why}")

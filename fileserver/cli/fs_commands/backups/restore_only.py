@@ -11,7 +11,7 @@ from fileserver.backup.partial.selection import Choice, ChosenFiles
 from fileserver.backup.partial.writing import Writer
 from fileserver.backup.sources import Opening
 from fileserver.cli.common import fail
-from fileserver.cli.fs_commands.backups.reporting import path_in_backup
+from fileserver.cli.fs_commands.backups.reporting import path_in_backup, warn_of_unverified
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
@@ -95,7 +95,8 @@ def restore_only(
     report.summarize(is_dry_run=is_dry_run)
     for path in map(path_in_backup, journals):
         report.warn(f"SQLite would apply {path}: stop the program, delete that journal, and restore again")
-    if report.counts["failed"]:
+    warn_of_unverified(selection.unverified)
+    if report.counts["failed"] or selection.unverified:
         sys.exit(Exit.PARTLY_DONE)
     if report.counts["skipped"] or journals:
         sys.exit(Exit.CONFLICT)
