@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +24,7 @@ from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import tls_of
 from fileserver.model.problems import named
 from fileserver.model.status import ServerStatus
-from fileserver.server.directory import members_file, new_cluster
+from fileserver.server.directory import identity, members_file, new_cluster
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.last_state import ReplayDiverged
@@ -33,6 +36,8 @@ from raftnode.storage.errors import DirectoryInUse, DiskFull, StorageError, Wron
 from raftnode.storage.filesystem import OsFileSystem
 
 ANSWER_SECONDS: Final = 3.0
+ELECTION_SECONDS: Final = 3.0
+"""How long followers may take to notice that their leader has stopped."""
 
 
 @click.command()
@@ -49,8 +54,10 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
 
     Then start the server, and add others with bin/fs members add. They have to start with empty directories.
 
-    Exit status: 0 once the new cluster is made, even if the content of some files is missing; bin/fileserver check
-    exits with 1 in that case. 1 if the server's data can't be used or you don't confirm, and 2 for other refusals.
+    It refuses while the cluster has a leader, even if DIR is only a copy.
+
+    Exit status: 0 if the new cluster is complete, and 5 if it was created but the content of some files is missing.
+    1 if the server's data can't be used or you don't confirm, and 2 for other refusals.
     """
     directories = directories_of(argument, option)
     if len(directories) > 1:
@@ -65,6 +72,7 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
             fail(f"{directory} has no files of a server")
         if contents.server_id not in members.servers and contents.members is not None:
             members = Members(contents.members, contents.index)  # The file is written later than the log.
+        recorded = members
         if config is not None:
             members = first_members(members, config)
         if contents.server_id not in members.servers:
@@ -72,7 +80,9 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
                 f"server {contents.server_id} isn't a member of its cluster, which has {named(members.servers)}: "
                 "use the directory of a member, or restore a backup"
             )
-        _refuse_if_the_cluster_works(contents.server_id, members, _tls_for(directory, config, contents.server_id))
+        tls = _tls_for(directory, config, contents.server_id)
+        ask = partial(_statuses, contents.server_id, identity.read_cluster_id(directory), members, recorded, tls)
+        _refuse_if_the_cluster_works(contents.server_id, ask)
         require_not_replaced(directory)
         _ask(directory, contents, members, yes=yes)
         member = members.servers[contents.server_id]
@@ -92,17 +102,15 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
         fail(explain(error), Exit.FAILED)
     server = contents.server_id
     print(f"server {server} is a cluster of its own now; files: {new.files}, next version {new.version + 1}")
-    _say_what_is_missing(directory, contents)
-    _say_what_follows(directory, server)
-
-
-def _say_what_is_missing(directory: Path, contents: DirectoryContents) -> None:
     lost = {path for damage in contents.damaged_content if not damage.is_in_log for path in damage.paths}
     if lost:
         print(
             f"content is missing for {len(lost)} path{'s' if len(lost) > 1 else ''}: copy the files that "
             f"{as_typed(f'bin/fileserver check {directory}')} names from another server's content/ before you erase it"
         )
+    _say_what_follows(directory, server)
+    if lost:
+        sys.exit(Exit.PARTLY_DONE)
 
 
 def _say_what_follows(directory: Path, server: int) -> None:
@@ -128,9 +136,17 @@ def _tls_for(directory: Path, config: ClusterConfig | None, server_id: int) -> T
     return None if server is None else server.tls
 
 
-def _refuse_if_the_cluster_works(server_id: int, members: Members, tls: TlsFiles | None) -> None:
-    """End the program if the other servers have a leader. Ask them all, since one may be cut off or empty."""
-    addresses = [server.client for other, server in members.servers.items() if other != server_id]
+def _statuses(
+    server_id: int, cluster_id: int, members: Members, recorded: Members, tls: TlsFiles | None
+) -> list[ServerStatus]:
+    """Ask all members for their status, since one may be cut off or empty.
+
+    If the directory is a copy, the originals run at the ``recorded`` addresses, whatever its configuration says. After
+    a move, those may belong to an unrelated cluster instead.
+    """
+    others = [server.client for other, server in members.servers.items() if other != server_id]
+    further = [server.client for server in recorded.servers.values() if server.client not in others]
+    addresses = others + further
     tls = tls_of(addresses) or tls
 
     def status_at(address: Address) -> ServerStatus:
@@ -142,15 +158,31 @@ def _refuse_if_the_cluster_works(server_id: int, members: Members, tls: TlsFiles
                 click.echo(f"{address} runs, but can't be asked whether the cluster works: {error}", err=True)
             return ServerStatus()
 
-    with ThreadPoolExecutor(len(members.servers)) as threads:
-        working = [each for each in threads.map(status_at, addresses) if each.leader not in (None, server_id)]
+    with ThreadPoolExecutor(len(addresses)) as threads:
+        statuses = dict(zip(addresses, threads.map(status_at, addresses), strict=True))
+    return [each for address, each in statuses.items() if address in others or each.cluster_id == f"{cluster_id:x}"]
+
+
+def _refuse_if_the_cluster_works(server_id: int, ask: Callable[[], list[ServerStatus]]) -> None:
+    """Exit if the cluster has a leader."""
+    working = [each for each in ask() if each.leader is not None]
+    is_running = any(each.id == server_id for each in working)
+    if not is_running and {each.leader for each in working} == {server_id}:
+        time.sleep(ELECTION_SECONDS)
+        working = [each for each in ask() if each.leader is not None]
     if not working:
         return
+    if is_running or {each.leader for each in working} == {server_id}:
+        fail(
+            f"the cluster works, and server {server_id} is running in it: server {working[0].leader} leads it. "
+            "To rehearse on a copy, use a machine that can't reach the cluster"
+        )
+    leader = next(each.leader for each in working if each.leader != server_id)
     if any(member.id == server_id for status in working for member in status.servers):
         advice = f"Start server {server_id} as usual, with an empty directory if its files are damaged"
     else:
         advice = f"Server {server_id} isn't a member any more: move its directory away, and add the machine again"
-    fail(f"the cluster works without server {server_id}: server {working[0].leader} leads it. {advice}")
+    fail(f"the cluster works without server {server_id}: server {leader} leads it. {advice}")
 
 
 def _ask(directory: Path, contents: DirectoryContents, members: Members, *, yes: bool) -> None:

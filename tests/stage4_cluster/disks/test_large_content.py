@@ -361,7 +361,7 @@ async def test_content_that_no_server_has_is_named_and_never_served(make_cluster
 
     await cluster.stop(1)
     done = run_program("fileserver", "recover", "--yes", cluster.place(1))
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 5, done.stderr
     assert f"{blob}: the checksum of block 1 is wrong\n  file-0 has lost content\nThese paths" in done.stderr
     await cluster.start()
     await until_content(cluster, damaged_files=1)
