@@ -197,7 +197,7 @@ def _peers(status: ServerStatus, server: str) -> _Found:
         advice = "After `recover` or `restore`, stop the servers of the old cluster, and move their directories away."
         yield "peer_refused", message, advice
     for each in status.duplicates:
-        message = f"server {each['id']} runs twice, at {' and '.join(each['addresses'])}, which can lose changes"
+        message = f"server {each['id']} runs twice, at {' and '.join(each['addresses'])}"
         advice = "Stop the copy now, and move its directory away. A further machine needs an id of its own."
         yield "duplicate_server", message, advice
 

@@ -24,7 +24,7 @@ from fileserver.server.backend.members import announcement_of
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
-from fileserver.server.directory import identity, members_file
+from fileserver.server.directory import copy_marks, identity, members_file
 from fileserver.server.directory.member_watch import has_moved, watch_members
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.quarantine import stop_if_different, stop_if_replaced, stop_if_superseded
@@ -88,6 +88,7 @@ class Member:
         nursery.start_soon(stop_if_different, directory, self.backend.comparison)
         nursery.start_soon(stop_if_superseded, directory, self.transport, node, store)
         nursery.start_soon(stop_if_replaced, directory, self.transport, stop_requested)
+        nursery.start_soon(copy_marks.keep_saved, directory, self.transport.copies)
         for task in self._tasks:
             nursery.start_soon(task)
 
@@ -235,8 +236,10 @@ def _transport(
             members_hash=hash_members(members.configuration.electors),
             addresses=announcement_of(config, server_id),
             supported_version=enabled_version(),
+            nonce=random.SystemRandom().randrange(1, 1 << 63),
             oldest_version=PREVIOUS,
         ),
+        copies=copy_marks.load(directory),
         listen=_link_address(listen_on),
         peers={
             each.server_id: _link_address(each.peer) for each in members.servers.values() if each.server_id != server_id

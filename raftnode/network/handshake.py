@@ -34,13 +34,15 @@ HIGHEST_VERSION = 12
 """The protocol versions that this release supports. A version covers frames, the codec and Raft's messages."""
 DIRECTIONS_VERSION = 12
 """From this version on, a server refuses a hello that is meant for another one, and says where that one is."""
+NOBODY = (1 << 63) - 1
+"""The recipient of a probe. Since no server has this id, each one answers and then closes the connection."""
 CLUSTER_NAME_BYTES_MAX = 250
 """Longest name of a cluster, in UTF-8."""
 
 _HELLO_BYTES_MAX = 4096
 _REFUSAL_LENGTH_MAX = 500
 _MAGIC = "raftnode"
-_FIELD_TYPES = (int, str, int, int, int, str, int, str, int, int, int, str, int, str, int, str)
+_FIELD_TYPES = (int, str, int, int, int, str, int, str, int, int, int, str, int, str, int, str, *[int] * 6)
 _REQUIRED_FIELDS = 5
 """Version 8 sent these, and a refusal in answers only."""
 _TLS_RECORDS = (b"\x16\x03", b"\x15\x03")
@@ -84,8 +86,23 @@ class Hello:
     """1 if the sender isn't sure of the address that it has dialled, which another cluster may have by now."""
     directions: str = ""
     """In the answer to a hello for another server: that one's ``addresses``, if it is connected."""
+    nonce: int = 0
+    """A random number for each start of a server; 0 up to release 0.7.0."""
+    is_copy: int = 0
+    """1 if the sender knows that it is a copy of a member (:mod:`raftnode.network.copies`)."""
+    found_original: int = 0
+    """In an answer: 1 if the server that has dialled is a copy."""
+    recovered_cluster: int = 0
+    recovered_server: int = 0
+    recovery_age_ms: int = 0
+    """Which server of which ended cluster was recovered, and how long ago; all 0 if the sender doesn't know."""
     oldest_version: ClusterVersion = FIRST_VERSION
     """The cluster version that this server requires its peers to support. It isn't sent."""
+
+    @property
+    def process(self) -> tuple[int, int, str]:
+        """What distinguishes the sender from other processes, even those with the same server id."""
+        return self.server_id, self.nonce, self.addresses
 
 
 def hash_members(server_ids: Iterable[int]) -> int:
@@ -182,9 +199,14 @@ def answer_to(theirs: Hello, ours: Hello, refusal: str | None) -> Hello:
     """Return the answer to a hello."""
     if refusal is not None and refusal_reason(theirs, ours, {theirs.server_id}) is not None:
         # It isn't about the members. Release 0.2.0 would conclude from later ones that it has been removed.
-        members_index = min(ours.members_index, theirs.members_index)
-        return attrs.evolve(ours, refusal=refusal, members_index=members_index, members_hash=theirs.members_hash)
+        return turn_away(theirs, ours, refusal)
     return attrs.evolve(ours, refusal=refusal or "")
+
+
+def turn_away(theirs: Hello, ours: Hello, refusal: str) -> Hello:
+    """Return a refusal from which the other server can't conclude that it has been removed."""
+    members_index = min(ours.members_index, theirs.members_index)
+    return attrs.evolve(ours, refusal=refusal, members_index=members_index, members_hash=theirs.members_hash)
 
 
 def _versions(hello: Hello) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import inf
+
 import attrs
 import trio
 
@@ -58,8 +60,10 @@ class Peer:
     protocol_version: int | None = attrs.field(default=None, init=False)
     """The version agreed on for ``link``."""
     incoming: Incoming | None = attrs.field(default=None, init=False)
-    duplicate: tuple[float, list[str]] | None = attrs.field(default=None, init=False)
-    """When two servers with this id last displaced each other, and their addresses."""
+    process: tuple[int, int, str] | None = attrs.field(default=None, init=False)
+    """The process that completed the latest handshake."""
+    left_at: float = attrs.field(default=-inf, init=False)
+    """When a connection from the peer was last lost."""
     cluster_id: int = attrs.field(default=0, init=False)
     """What the peer said in the latest handshake."""
     addresses: str = attrs.field(default="", init=False)
@@ -73,8 +77,14 @@ class Peer:
     work: trio.lowlevel.ParkingLot = attrs.field(factory=trio.lowlevel.ParkingLot, init=False)
     """Wakes the peer's task, which waits for messages to send or for the time to dial."""
 
+    @property
+    def is_connected(self) -> bool:
+        """Whether a connection is open in either direction."""
+        return self.link is not None or self.incoming is not None
+
     def greeted(self, hello: Hello) -> None:
         """Note what the peer has said in a handshake."""
+        self.process = hello.process
         self.cluster_id = hello.cluster_id
         self.addresses = hello.addresses
         self.supported_version = hello.supported_version
@@ -193,7 +203,3 @@ class Incoming:
     peer: Peer
     link: Link
     decoder: FrameDecoder
-    address: Address | None
-    """Where the peer has said that it listens."""
-    displaced: Address | None
-    """The address of the open connection that this one has replaced."""

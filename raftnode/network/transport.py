@@ -9,6 +9,7 @@ with a handshake (:mod:`raftnode.network.handshake`); after that, messages go on
   lost it dials again, after a pause that doubles from 50 ms to 1 s. The pause ends early if the peer dials this server.
   It tries the peer's addresses in turn (:mod:`raftnode.network.address_book`). After each failure, it also
   sends a hello for that peer to one of the connected servers, which refuses it and says where the peer is.
+* A process that claims the id of a running member is refused (:mod:`raftnode.network.copies`).
 * One task receives from all peers (:class:`raftnode.network.links.Poller`).
 * ``send`` never waits. If nothing is queued, the message goes to the network immediately. What the network doesn't take
   is queued (:class:`raftnode.network.outbox.Outbox`), and the peer's task sends it.
@@ -26,7 +27,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from random import Random
 
@@ -35,9 +36,11 @@ import trio
 
 from raftnode.buffers import Chunk
 from raftnode.network.address_book import AddressBook
+from raftnode.network.copies import REPORT_SECONDS, Copies, Recovery
 from raftnode.network.frames import BadFrame, FrameDecoder
 from raftnode.network.handshake import (
     DIRECTIONS_VERSION,
+    NOBODY,
     BadHello,
     Hello,
     answer_to,
@@ -48,6 +51,7 @@ from raftnode.network.handshake import (
     refusal_reason,
     send_hello,
     supersedes,
+    turn_away,
 )
 from raftnode.network.links import Address, Link, Listener, Network, Poller, peer_address
 from raftnode.network.outbox import Outbox
@@ -60,10 +64,12 @@ _log = logging.getLogger("raftnode.network.transport")
 
 _WARNINGS_MAX = 256
 """How many subjects to remember the last warning of."""
-_DUPLICATE_SECONDS = 10
-"""A server that still runs dials again well within this time."""
 _RIVALS_MAX = 16
 _ANNOUNCE_SECONDS = 1
+_PROBE_SECONDS = 2
+"""Well below the timeout of the handshake that waits for the probe."""
+_COPY = "server {} is a copy that was started while the original was running: stop it, and move its directory away"
+_DRILL = "`recover` seems to have run on a copy of a server that is still a member, so the original cluster carries on"
 
 
 class _RefusedError(Exception):
@@ -110,6 +116,7 @@ class Transport:
     """Set when a server of an older cluster of this name has dialled this one as a member."""
     ended: trio.Event = attrs.Factory(trio.Event)
     """Set when this server has learned that its cluster has been replaced. It refuses all peers from then on."""
+    copies: Copies = attrs.Factory(Copies)
     random: Random = attrs.Factory(Random)
     """For the jitter of pauses."""
     limits: TransportLimits = attrs.Factory(TransportLimits)
@@ -182,20 +189,14 @@ class Transport:
 
     def duplicates(self) -> list[dict[str, object]]:
         """Return the ``id`` and the ``addresses`` of each peer that runs twice, such as on a cloned machine."""
-        found: list[dict[str, object]] = []
-        for server_id, peer in sorted(self._peers.items()):
-            if peer.duplicate is not None:
-                seen_at, addresses = peer.duplicate
-                if trio.current_time() < seen_at + _DUPLICATE_SECONDS:
-                    found.append({"id": server_id, "addresses": addresses})
-        return found
+        return self.copies.running()
 
     def rivals(self) -> list[dict[str, object]]:
         """Return the ``id`` and ``host`` of each running server of another cluster that counts this one as a member."""
         return [
             {"id": server_id, "host": host}
             for (server_id, host), dialled_at in sorted(self._rivals.items())
-            if trio.current_time() < dialled_at + _DUPLICATE_SECONDS
+            if trio.current_time() < dialled_at + REPORT_SECONDS
         ]
 
     def supported_version(self, server_id: int) -> int | None:
@@ -272,11 +273,6 @@ class Transport:
             if peer.cluster_id not in (0, cluster_id) or self.ended.is_set():
                 self._disconnect(peer)
 
-    def _heed_end(self, theirs: Hello) -> None:
-        if ends(theirs, self.identity) and not self.ended.is_set():
-            self.ended.set()
-            self.set_cluster_id(self.identity.cluster_id, [self.identity.cluster_id])
-
     async def announce_end(self) -> None:
         """Dial each peer once more after `ended` is set, since the peers may have a majority without this server."""
 
@@ -302,6 +298,97 @@ class Transport:
             del self._warnings[next(iter(self._warnings))]
         self._warnings[subject] = why
         _log.warning(subject, extra={"why": why})
+
+    # ---- copies and successors
+
+    def _hello(self) -> Hello:
+        return self.copies.stamp(self.identity)
+
+    def _home_of(self, server_id: int) -> Address | None:
+        """Return where a server is connected, or else where the members expect it."""
+        if server_id == self.identity.server_id:
+            return peer_address(self.identity.addresses)
+        peer = self._peers.get(server_id)
+        if peer is not None and peer.link is not None:
+            return peer.dialled
+        if peer is not None and peer.incoming is not None and peer.addresses:
+            return peer_address(peer.addresses)
+        return self.peers.get(server_id)
+
+    async def _probe(self, address: Address) -> Hello | None:
+        """Ask who is at an address, without disturbing that server's connections. Raises trio.TooSlowError."""
+        question = attrs.evolve(self._hello(), recipient=NOBODY, is_guess=1, ended_clusters="")
+        with trio.fail_after(_PROBE_SECONDS), suppress(OSError, BadFrame, BadHello):
+            link = await self.network.dial(address)
+            with closing(link):
+                send_hello(link, question)
+                return await receive_hello(link)
+        return None
+
+    async def _is_clone(self, theirs: Hello) -> bool:
+        """Return whether the server that has dialled is a copy of a member. Raises trio.TooSlowError if in doubt."""
+        ours = self.identity
+        is_foreign = 0 != theirs.cluster_id != ours.cluster_id != 0
+        if is_foreign or theirs.cluster != ours.cluster:
+            return False
+        if self.copies.is_known(theirs):
+            return True
+        peer = self._peers.get(theirs.server_id)
+        if peer is None or theirs.recipient == NOBODY:  # Probes mustn't cause further probes.
+            return False
+        return await self.copies.is_clone(theirs, ours, peer, self._home_of(peer.server_id), self._probe)
+
+    def _refuse_copies(self, theirs: Hello, *, is_trusted: bool) -> None:
+        """Raise an error if an answer shows that either side is a copy, and isolate this server if it is the one."""
+        has_same_data = theirs.cluster_id == self.identity.cluster_id != 0
+        if theirs.found_original and is_trusted and has_same_data and not self.copies.is_copy:
+            self.copies.is_copy = True
+            self.copies.changed.set()
+            for peer in self._peers.values():
+                self._disconnect(peer)
+        if theirs.found_original or self.copies.is_copy:
+            raise _RefusedError(_COPY.format(self.identity.server_id))
+        if theirs.is_copy or (has_same_data and self.copies.is_known(theirs)):
+            raise OSError(f"only a copy of server {theirs.server_id} answers")
+
+    async def _heed_end(self, theirs: Hello, *, is_trusted: bool) -> None:
+        """End this server if the other one knows of a real successor. Raises _RefusedError if it may be a drill."""
+        if not ends(theirs, self.identity) or self.ended.is_set():
+            return
+        if await self._may_be_drill(theirs, is_trusted=is_trusted):
+            raise _RefusedError(_DRILL)
+        if not self.ended.is_set():
+            self.copies.recovery = Recovery.named_in(theirs)  # Those who hear the news from here check it too.
+            self.ended.set()
+            self.set_cluster_id(self.identity.cluster_id, [self.identity.cluster_id])
+
+    async def _may_be_drill(self, theirs: Hello, *, is_trusted: bool) -> bool:
+        ours = self.identity
+        if theirs.recovered_cluster == ours.cluster_id:
+            origin = theirs.recovered_server
+        elif is_trusted:
+            return False
+        elif theirs.is_guess:
+            return True
+        else:  # Older releases don't say which server was recovered.
+            origin = theirs.server_id
+        if origin == ours.server_id:
+            return True
+        peer = self._peers.get(origin)
+        if peer is None:  # If no member is missing, none of them was recovered.
+            return not is_trusted and bool(self.peers) and self.connected >= self.peers.keys()
+        home = self._home_of(origin)
+        return await self.copies.may_be_drill(theirs, ours, peer, home, self._probe, is_trusted=is_trusted)
+
+    def _is_fellow(self, theirs: Hello) -> bool:
+        """Return whether a hello comes from the process that this server has last accepted as that member."""
+        peer = self._peers.get(theirs.server_id)
+        return peer is not None and peer.process == theirs.process and theirs.cluster_id == self.identity.cluster_id
+
+    def _greet(self, peer: Peer, theirs: Hello) -> None:
+        peer.greeted(theirs)
+        if self.copies.recovery is None:
+            self.copies.recovery = Recovery.named_in(theirs)
 
     # ---- outgoing connections
 
@@ -357,7 +444,8 @@ class Transport:
             _RefusedError: one of the servers refuses the connection, or the address isn't that of a server.
             OSError: the peer isn't reachable, or doesn't answer in time.
         """
-        is_guess = int(self.has_moved or address != self.peers.get(peer.server_id))
+        is_members_address = address == self.peers.get(peer.server_id)
+        is_guess = int(self.has_moved or not is_members_address)
         why_late = "no answer in time"
         with trio.move_on_after(self.limits.hello_timeout_us / 1e6):
             link = await self.network.dial(address)
@@ -366,9 +454,12 @@ class Transport:
                 f"server {peer.server_id} hangs, or this isn't its peer port"
             )
             try:
-                send_hello(link, attrs.evolve(self.identity, recipient=peer.server_id, is_guess=is_guess))
+                # A copy dials only to be reported. Older releases would accept it if it named them.
+                recipient = NOBODY if self.copies.is_copy else peer.server_id
+                send_hello(link, attrs.evolve(self._hello(), recipient=recipient, is_guess=is_guess))
                 theirs = await receive_hello(link)
-                self._heed_end(theirs)
+                self._refuse_copies(theirs, is_trusted=is_members_address or self.has_moved)
+                await self._heed_end(theirs, is_trusted=is_members_address or self._is_fellow(theirs))
                 # Learn addresses from any member. A server without a cluster id may belong to another cluster.
                 may_be_foreign = self.identity.cluster_id and not theirs.cluster_id
                 if not may_be_foreign and refusal_reason(theirs, self.identity, self._peers) is None:
@@ -376,6 +467,8 @@ class Transport:
                     self._book.hear(peer.server_id, peer_address(theirs.directions), source=theirs.server_id)
                 if is_guess and 0 != theirs.cluster_id != self.identity.cluster_id != 0:
                     raise OSError(f"another cluster has the address {address}")
+                if theirs.refusal == _DRILL:
+                    raise _RefusedError(_DRILL)
                 if refusal := refusal_reason(theirs, self.identity, {peer.server_id}):
                     raise _RefusedError(refusal)
                 if theirs.refusal:  # Versions and clusters agree, so it doesn't count this server as a member.
@@ -391,7 +484,7 @@ class Transport:
                 raise
             peer.protocol_version = common_version(theirs, self.identity)
             peer.dialled = address
-            peer.greeted(theirs)
+            self._greet(peer, theirs)
             return link
         raise TimeoutError(why_late)
 
@@ -446,8 +539,11 @@ class Transport:
             if slot.cancelled_caught:
                 self._warn("closed the oldest incoming connection", "too many without a handshake")
                 return
-            if theirs.server_id in self.peers or theirs.members_index > self.identity.members_index:
-                self._heed_end(theirs)  # Only from those who could be members, and could thus change anything.
+            if answer := await self._screen(theirs, link):
+                send_hello(link, answer)
+                if theirs.recipient != NOBODY:
+                    self._warn(subject, answer.refusal)
+                return
             refusal = self._why_refused(theirs)
             if refusal is None:
                 self._book.hear(theirs.server_id, peer_address(theirs.addresses), source=theirs.server_id)
@@ -455,7 +551,7 @@ class Transport:
                     directions = self.announced().get(theirs.recipient, "")
                     send_hello(link, attrs.evolve(self.identity, refusal="wrong server", directions=directions))
                     return
-            send_hello(link, answer_to(theirs, self.identity, refusal))
+            send_hello(link, answer_to(theirs, self._hello(), refusal))
             if refusal is None:
                 self._warnings.pop(subject, None)
                 peer = self._peers.get(theirs.server_id) or self._add_peer(theirs.server_id)
@@ -464,7 +560,7 @@ class Transport:
             else:
                 self._warn(subject, refusal)
                 self._note_rival(theirs, link.remote)
-                if supersedes(theirs, self.identity) and not self.ended.is_set() and not self._is_astray(theirs):
+                if self._is_superseded_by(theirs):
                     self.superseded.set()
         except trio.TooSlowError:
             self._warn(subject, "no handshake in time")
@@ -478,6 +574,33 @@ class Transport:
             if not stays_open:
                 link.close()
 
+    async def _screen(self, theirs: Hello, link: Link) -> Hello | None:
+        """Return the answer to a clone, a drill or a probe; None if the handshake may go on. Raises OSError."""
+        sender = theirs.server_id
+        try:
+            is_clone = not self.copies.is_copy and await self._is_clone(theirs)
+        except trio.TooSlowError:
+            return turn_away(theirs, self._hello(), f"another process is still connected as server {sender}")
+        if self.copies.is_copy:
+            return turn_away(theirs, self._hello(), _COPY.format(self.identity.server_id))
+        if is_clone:
+            # A hello can wait in the backlog for so long that the probe finds its sender's next process.
+            if link.receive_into(memoryview(bytearray(1))) is not None:
+                raise ConnectionAbortedError("closed during the handshake")
+            self.copies.note(theirs, link.remote, self._home_of(sender))
+            refusal = f"server {sender} runs twice, and the copy is refused"
+            return attrs.evolve(turn_away(theirs, self._hello(), refusal), found_original=1)
+        if theirs.recipient == NOBODY:
+            return turn_away(theirs, self._hello(), "wrong server")
+        # Heed only those who could be members, and could thus change anything.
+        if sender in self.peers or theirs.members_index > self.identity.members_index:
+            try:
+                await self._heed_end(theirs, is_trusted=self._is_fellow(theirs))
+            except _RefusedError as why:
+                self.copies.note(theirs, link.remote, self._home_of(sender))
+                return turn_away(theirs, self._hello(), str(why))
+        return None
+
     def _why_refused(self, theirs: Hello) -> str | None:
         """Return why the server that has dialled can't be a peer; None if it can."""
         ours = self.identity
@@ -490,6 +613,14 @@ class Transport:
         if is_later_member:
             accepted.add(sender)
         return refusal_reason(theirs, ours, accepted)
+
+    def _is_superseded_by(self, theirs: Hello) -> bool:
+        ours = self.identity
+        # The id of a recovered cluster counts as older than all others, even than that of the cluster it stems from.
+        is_descendant = ends(theirs, ours) or theirs.recovered_cluster == ours.cluster_id
+        if is_descendant or self.ended.is_set():
+            return False
+        return supersedes(theirs, ours) and not self._is_astray(theirs)
 
     def _is_astray(self, theirs: Hello) -> bool:
         """Return whether a server of another cluster seems to have dialled an address that its cluster has left."""
@@ -509,18 +640,10 @@ class Transport:
                 del self._rivals[next(iter(self._rivals))]
 
     def _receive_on(self, link: Link, peer: Peer, hello: Hello) -> None:
-        address = peer_address(hello.addresses)
-        old = peer.incoming
-        if old is not None:  # The peer noticed earlier than this server that the old connection broke.
-            self._close_incoming(old)
-            # A server that has moved displaces its old connection too, but the old address doesn't come back.
-            if address is not None and old.displaced == address != old.address:
-                both = sorted(map(str, (address, old.address)))
-                peer.duplicate = trio.current_time(), both
-                self._warn(f"server {peer.server_id} runs twice", f"it connects from {' and '.join(both)}")
-        peer.greeted(hello)
-        decoder = FrameDecoder(self.limits.message_bytes_max)
-        incoming = Incoming(peer, link, decoder, address, None if old is None else old.address)
+        if peer.incoming is not None:  # The peer noticed earlier than this server that the old connection broke.
+            self._close_incoming(peer.incoming)
+        self._greet(peer, hello)
+        incoming = Incoming(peer, link, FrameDecoder(self.limits.message_bytes_max))
         self._poller.add(link, partial(self._receive, incoming))  # This fails if the system can't watch one more.
         peer.incoming = incoming
         if peer.link is None:
@@ -564,5 +687,6 @@ class Transport:
         if messages:
             self.deliver(peer.server_id, messages)
         if not size_bytes:
+            peer.left_at = trio.current_time()
             self._close_incoming(incoming)
             self.on_disconnect(peer.server_id)

@@ -4,6 +4,7 @@
 say which cluster the data belongs to and who its members are; ``member_watch`` keeps both up to date.
 
 ``quarantine`` keeps a server from serving whose files differ from those of the others, or have been replaced.
+``copy_marks`` records clones and recovery drills.
 ``last_state`` detects a build that replays the log to a different result.
 
 ``check`` and ``new_cluster`` are for servers that don't run: they look for damage, and make a new cluster of what one

@@ -22,7 +22,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import loaded_pieces
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.directory import identity, members_file
+from fileserver.server.directory import copy_marks, identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
@@ -47,6 +47,7 @@ class NewCluster:
     """The last one that it skips."""
     cluster_id: int
     members: Members
+    old_cluster_id: int = 0
 
 
 def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConfig, date_us: int = 0) -> NewCluster:
@@ -67,6 +68,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         index = replica.applied_index + 1
         term = max(recovered.hard_state.current_term, snapshot_term) + 1
         members = configuration_of([server])
+        old_cluster_id = replica.cluster_id
         replica.begin_new_cluster(index, members, int.from_bytes(filesystem.random_bytes(8), "little") & _ID_MAX | 1)
         store.skip_versions(date_us)
         _save_blobs(storage, recovered, {*filter(store.sealer.table.get, in_log)})
@@ -75,7 +77,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         storage.save_clock(max(saved_time_us(recovered, last_term), replica.clock_us), term)
     finally:
         storage.close()
-    return NewCluster(store.files, store.version, replica.cluster_id, Members(members, index))
+    return NewCluster(store.files, store.version, replica.cluster_id, Members(members, index), old_cluster_id)
 
 
 def replace_log(storage: Storage, replica: Replica, term: int) -> None:
@@ -107,6 +109,9 @@ def record(directory: Path, cluster: NewCluster) -> None:
     """Note next to the log what a server has to know before it reads that. Raises OSError, DiskFailed."""
     identity.write_cluster_id(directory, cluster.cluster_id)
     members_file.write(directory, cluster.members)
+    if cluster.old_cluster_id:
+        (server_id,) = cluster.members.servers
+        copy_marks.record_recovery(directory, cluster.old_cluster_id, server_id)
 
 
 def _open(
