@@ -31,6 +31,8 @@ class Login(NamedTuple):
     token: str | None = None
     cluster_id: str | None = None
     """The cluster that was last found at the named addresses. Logins of 0.5.0 have none."""
+    removed: tuple[Address, ...] = ()
+    """The addresses of former members, which the command lines of services may still list."""
 
     @property
     def servers(self) -> tuple[Address, ...]:
@@ -47,7 +49,8 @@ class Login(NamedTuple):
         if not usable:
             return self
         named = tuple(each for each in self.named if each in usable or each not in self.members)
-        return self._replace(named=named, members=tuple(sorted(usable, key=str)))
+        removed = tuple(each for each in (*self.removed, *self.members) if each not in usable)
+        return self._replace(named=named, removed=removed, members=tuple(sorted(usable, key=str)))
 
 
 def load(path: Path | None = None) -> Login | None:
@@ -60,7 +63,8 @@ def load(path: Path | None = None) -> Login | None:
         named, members = (tuple(map(Address.parse, stored[key])) for key in ("servers", "members"))
         # The authority is relative to the file, so that both can be copied to another home directory.
         tls = stored["tls"] and TlsFiles(*(each and path.parent / each for each in stored["tls"]))
-        login = Login(named, members, tls, stored["user"], stored["token"], stored.get("cluster_id"))
+        removed = tuple(map(Address.parse, stored.get("removed", ())))
+        login = Login(named, members, tls, stored["user"], stored["token"], stored.get("cluster_id"), removed)
     except OSError as error:
         raise ValueError(f"{path}: {error.strerror}") from error
     except (ValueError, KeyError, TypeError, AttributeError) as error:
@@ -90,6 +94,8 @@ def save(login: Login, authority: str | None = None, path: Path | None = None) -
         "token": login.token,
         "cluster_id": login.cluster_id,
     }
+    if login.removed:
+        stored["removed"] = [*map(str, login.removed)]
     write_durably(path, json.dumps(stored, indent=1) + "\n", 0o600, is_personal=True)
 
 

@@ -77,8 +77,12 @@ class ClusterAccess:
         if has_chosen:
             self.servers = login.servers
             self.is_guess = False
-        elif not {*self.servers} <= {*login.servers}:
-            return
+        else:
+            # A removed member's address may belong to somebody else by now, so it must not get the token.
+            remaining = tuple(each for each in self.servers if each in login.servers)
+            if not remaining or not {*self.servers} <= {*login.servers, *login.removed}:
+                return
+            self.servers = remaining
         self.login = login
         if self.tls is not None and login.tls is not None:
             own = self.tls if self.tls.cert else login.tls

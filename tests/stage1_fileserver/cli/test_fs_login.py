@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from fileserver.local_cluster.registry import login_path
 from fileserver.server.certificates.authority import LASTING, Authority
 from raftnode.network.tls.files import TlsFiles
 from tests.support.programs import Run, invoke, one_line
+from tests.support.relay import Relay
 from tests.support.standalone import standalone_server
 
 pytestmark = pytest.mark.full
@@ -61,6 +63,14 @@ def test_commands_need_no_options_until_the_logout(fs: Run, anna: Path, stored: 
     assert not [*stored.parent.iterdir()]
     assert fs("read", "a/1").returncode == 2
     assert invoke("fs", "logout").stdout == b"there is no stored login\n"
+
+
+def test_a_command_line_that_still_lists_a_removed_member_uses_the_login(alone: Address, anna: Path) -> None:
+    with closing(Relay(alone)) as removed:
+        login_file.save(login_file.load().with_members([alone, removed.address]).with_members([alone]))
+        assert invoke("fs", "--servers", f"{removed.address},{alone}", "write", "a/1", "x").returncode == 0
+        assert invoke("fs", "--servers", str(removed.address), "write", "a/1", "x").returncode == 2
+        assert anna.read_bytes() not in removed.sent
 
 
 def test_options_and_variables_take_precedence(anna: Path, monkeypatch: pytest.MonkeyPatch) -> None:
