@@ -184,7 +184,7 @@ class Reader:
         found = self.read(caller, query.name, query.version, "read", with_content=False)
         if not isinstance(found, Contents):
             return found
-        file = self._dated(query.name, found.file)
+        file = self.with_details(query.name, found.file)
         content = found.file.content
         if query.start or query.length < file.size or not content:
             content = self._past.range_of(query.name, found.file, query.start, query.start + query.length)
@@ -194,7 +194,7 @@ class Reader:
         found = self.read(caller, name, version, "info", with_content=False)
         if not isinstance(found, Contents):
             return found
-        return answers.Details(name, self._dated(name, found.file), found.clock_us)
+        return answers.Details(name, self.with_details(name, found.file), found.clock_us)
 
     def _find_file(self, caller: Caller, identity: int) -> answers.Details | Error | None:
         name = self._store.table.name_of(identity)
@@ -218,7 +218,7 @@ class Reader:
             return found
         return self._links.sign(query, found.file, self._access.user_of(caller))
 
-    def _dated(self, name: Name, file: File) -> File:
+    def with_details(self, name: Name, file: File) -> File:
         """Complete a version that only the history has. A file from before dates gets the date of the upgrade."""
         if file.modified_us:
             return file

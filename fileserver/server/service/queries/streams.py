@@ -320,7 +320,7 @@ class Streams:
             if not isinstance(found, Contents):
                 yield found
                 return
-            file = found.file
+            file = self._reader.with_details(query.prefix, found.file)
         yield DumpHead(query.version, 1)
         files = yield from self._digester.describe([(query.prefix, file)], partial(self._load, caller))
         yield from self._pages(caller, query, FilePage(files, self._backend.clock_us()))
