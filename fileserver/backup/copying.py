@@ -8,6 +8,7 @@ from typing import Final
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.progress import Progress
 from fileserver.backup.standby.comparing import Pair, is_due
+from fileserver.backup.standby.divergence import Review
 from fileserver.backup.standby.reading import OUTDATED, Inventory
 from fileserver.backup.standby.sending import Sender
 from fileserver.client.selection.kinds import kind_of
@@ -33,8 +34,13 @@ class Pass:
         pair = self._pair
         await pair.refresh()
         self.originals, self._copies = await pair.compare("--delete" if pair.deletes else None)
+        review = Review(pair, self.originals, self._copies)
         if pair.deletes:
             await pair.target.require_all("--delete with QUINTET_TO_USER")
+            review.accept()
+        else:
+            review.carry_over()
+        self.sender.sends_everything = pair.deletes and not self.originals.lost
         self.sender.begin(pair.differences(self.originals.files, self._copies.files, needs_date=not pair.deletes))
         for name in self.originals.lost:
             self.sender.wanted.pop(name, None)
@@ -83,4 +89,6 @@ class Pass:
             if not unequal and (is_quiet or is_confirmation):
                 break
             is_confirmation = not unequal
+        if self._copies.stamps:
+            await self.sender.record_checkpoint()
         return unequal

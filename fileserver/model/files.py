@@ -57,7 +57,7 @@ TAGS_ATTRIBUTE: Final = "x-amz-tagging"
 MTIME_ATTRIBUTE: Final = "mtime"
 """When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
 SOURCE_ATTRIBUTE: Final = "quintet-source"
-"""The id of the cluster from which ``copy`` has brought a file. Servers show it only together with digests."""
+"""The stamp of ``copy``, which begins with the source cluster's id. Servers show it only together with digests."""
 TIME_ATTRIBUTES: Final = ("atime", "ctime", MTIME_ATTRIBUTE)
 
 PackedOrigin: TypeAlias = tuple[int, ...]

@@ -1,4 +1,4 @@
-"""Makes the files of another cluster equal to ours, for ``copy``. Nothing is stored: a restart compares again.
+"""Makes the files of another cluster equal to ours, for ``copy``. Each start compares all files again.
 
 A file in the *source* is an *original*, and its counterpart in the *target* is a *copy*.
 
@@ -6,5 +6,6 @@ For a single pass, `reading` reads either cluster, `comparing` finds the differe
 commands, and `sending` commits those. `rules` copies the retention rules.
 
 For ``--follow``, start with `following`. It learns of the source's changes from `watching`, and of copies that went
-wrong in the target from `drift`.
+wrong in the target from `drift`. After any interruption, `divergence` looks for the work of others, using the
+`stamps` on the copies and each cluster's `past`. `journals` protects SQLite databases if nothing may be deleted.
 """

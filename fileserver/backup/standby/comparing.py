@@ -7,6 +7,7 @@ from typing import Final
 
 from fileserver.backup.batches import naming
 from fileserver.backup.standby.reading import Inventory, Side
+from fileserver.backup.standby.stamps import Ledger
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Session, expect
 from fileserver.model.answers import EventPage
@@ -80,6 +81,9 @@ class Pair:
         self.deletes: Final = deletes
         self.checked_version = 0
         """The target's files up to this version have passed `refuse_swap`, or were sent from here."""
+        self.ledger = Ledger()
+        self.has_followed = False
+        """Whether this process has made the target a standby, even if no stamp shows that."""
 
     @property
     def clock_offset(self) -> float:
@@ -111,12 +115,13 @@ class Pair:
         if who:
             await self.source.require_all(who)
         self.require_same_source()
-        source_id = (self.source.status.cluster_id or "").encode()
+        source_id = self.source.cluster_id
         # A standalone server has no id and restarts empty, so earlier checks prove nothing about it.
         checked_version = self.checked_version if source_id else 0
         extra = {}
         for name, copy in copies.files.items():
-            is_from_source = bool(source_id) and copies.sources.get(name) == source_id
+            stamp = copies.stamps.get(name)
+            is_from_source = bool(source_id) and stamp is not None and stamp.source_id == source_id
             if name not in originals.files and copy.version > checked_version and not is_from_source:
                 extra[name] = copy
         await self.refuse_swap(extra)

@@ -12,12 +12,13 @@ from typing import Final
 
 from fileserver.backup.standby.comparing import ABSENT, Pair
 from fileserver.backup.standby.sending import Sender
-from fileserver.backup.standby.watching import LONG_AGO, ClusterWatch, Position
-from fileserver.client import BadRequestError
+from fileserver.backup.standby.watching import LONG_AGO, ClusterWatch, Gap, Position
+from fileserver.client import BadRequestError, Change, NotAppliedError
 from fileserver.model.files import VERSION_MAX, File, Name
 
 _CLOCK_SHIFT_SECONDS_MAX: Final = 1.0
 _AUDIT_INTERVAL_SECONDS_MIN: Final = 1.0
+_POLL_SECONDS: Final = 0.1
 _AUDIT_SHARE: Final = 0.1
 """The largest fraction of the time to spend on audits."""
 
@@ -32,6 +33,10 @@ class DriftFinder:
         """The lease time at which originals were last read."""
         self.covered = Position(0, LONG_AGO)
         """All drift up to here has been repaired, or is among the `repairs`."""
+        self.has_unreviewed = False
+        """Whether others may have changed the target since the version that the ledger has accepted."""
+        self._has_gap = False
+        self._audited_version = 0
         self._pair: Final = pair
         self._sender: Final = sender
         self._driver: Final = pair.source.session.driver
@@ -50,13 +55,38 @@ class DriftFinder:
         """Close the watch."""
         self._watch.watcher.close()
 
+    @property
+    def disconnections(self) -> int:
+        """How often the target's watch has lost its connection."""
+        return self._watch.watcher.disconnections
+
+    async def poll(self) -> bool:
+        """Examine the changes that have already arrived, and return whether the target is being watched."""
+        is_watched = await self._receive()
+        self._suspect_foreign_changes()
+        if not is_watched:
+            self.has_unreviewed = True
+        return is_watched
+
+    async def catch_up(self) -> None:
+        """Examine all of the target's changes up to now. Raises ClientError."""
+        began_at = self._driver.lease_time()
+        while await self.poll() and self._watch.feed.confirmed_at < began_at:
+            if self._driver.lease_time() > began_at + self._pair.target.session.timeout_seconds:
+                raise NotAppliedError("the standby doesn't report its changes")
+            await self._watch.watcher.receive(self._driver.now() + _POLL_SECONDS)
+
     async def find(self, source_version: int) -> None:
         """Find new `repairs`, once the earlier ones and all changes up to ``source_version`` were sent. Raises Gap."""
         feed = self._watch.feed
-        if not self._suspects:
+        if not (self._suspects or self._has_gap):
             self._pair.checked_version = max(self._pair.checked_version, feed.boundary)
-        is_watched = await self._receive()
-        self._suspect_foreign_changes()
+            ledger = self._pair.ledger
+            ledger.accepted = max(ledger.accepted, feed.boundary, self._audited_version)
+            self.has_unreviewed = False
+        is_watched = await self.poll()
+        if self._has_gap:
+            raise Gap
 
         covered = self.covered
         clock_shift = abs(self._pair.clock_offset - self._audited_clock_offset)
@@ -82,7 +112,7 @@ class DriftFinder:
         return False
 
     def _suspect_foreign_changes(self) -> None:
-        """Suspect each file that has changed in the target, unless the sender vouches for the change. Raises Gap."""
+        """Suspect each file that has changed in the target, unless the sender vouches for the change."""
         feed = self._watch.feed
         while feed.transactions:
             changes = feed.take_transaction()
@@ -90,8 +120,19 @@ class DriftFinder:
             # An amendment carries the file's existing version, which doesn't tell who has made it.
             if last.what != "amend" and last.version in self._sender.trusted_versions:
                 self._sender.trusted_versions.remove(last.version)
-            else:
+                continue
+            if any(map(self._may_be_work, changes)):
+                self.has_unreviewed = True
+            self._sender.touched.difference_update(change.name for change in changes)
+            try:
                 self._watch.note(changes, self._suspects)
+            except Gap:  # `find` raises it, so that a large copy isn't abandoned halfway.
+                self._has_gap = True
+
+    def _may_be_work(self, change: Change) -> bool:
+        if change.what == "amend":
+            return change.name not in self._sender.touched
+        return change.what != "expire"
 
     async def _audit(self, source_version: int, *, is_watched: bool) -> Position:
         """Suspect the files that differ between the listings, and return the position that this covers."""
@@ -106,6 +147,8 @@ class DriftFinder:
         self.read_at = self._driver.lease_time()
         audit_seconds = self.read_at - began_at
         self._next_audit_at = began_at + max(_AUDIT_INTERVAL_SECONDS_MIN, audit_seconds / _AUDIT_SHARE)
+        self._audited_version = pair.target.status.version or 0
+        self._sender.touched.clear()
         self._audited_clock_offset = pair.clock_offset
         self._sender.trusted_versions.clear()  # Without a watch, nothing else removes them.
         return Position(source_version, began_at)

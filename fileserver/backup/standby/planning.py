@@ -6,15 +6,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from fileserver.backup.standby.comparing import Pair
+from fileserver.backup.standby.stamps import STAMP_BYTES_MAX, Checkpoint, Seal, Stamp, scope_of
 from fileserver.client.arguments import patch_command, truncate_command
 from fileserver.client.session import expect
 from fileserver.model import commands, files
 from fileserver.model.answers import Excerpt
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Cas, Check, Command, Touch
 from fileserver.model.contents import bytes_of
-from fileserver.model.digests import BLOCK_BYTES, DIGEST_BYTES
+from fileserver.model.digests import BLOCK_BYTES, DIGEST_BYTES, TINY_BYTES_MAX, digest_of
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MICROSECONDS, File, Name, attributes_bytes
 from fileserver.model.queries import ReadRange
+from fileserver.model.values import replace
 
 _PATCHES_MAX: Final = 512
 """Patches wait in memory for their transaction. Beyond this, files are streamed whole."""
@@ -32,6 +34,8 @@ class FilePlan(NamedTuple):
     size_bytes: int = 0
     is_streamed: bool = False
     """Whether the last command's content has yet to be read."""
+    seal: Seal | None = None
+    """Describes the file that the commands write, if any."""
 
 
 class Base(NamedTuple):
@@ -80,31 +84,50 @@ class WritePlanner:
         """Return the commands that create or replace a copy."""
         version = copy.version if copy else 0
         is_large = original.size > BLOCK_BYTES
+        digests = await self._digests(name, original)
+        attributes = self._attributes(original)
+        seal = Seal.of(name, digests, attributes, original.deadline_us)
         base = self._bases.find(name, original, copy) if is_large else None
         if base is not None:
-            step = await self._patched(name, original, version, base)
+            step = await self._patched(name, original, digests, version, base)
             if step is not None:
                 self._spare_patches -= step.size_bytes // BLOCK_BYTES
                 self._spare_commands -= len(step.commands) - 1
-                return step
+                return step._replace(seal=seal)
         content = b"" if is_large else original.content
-        write = Cas(name, content, version, attributes=self._attributes(original))
-        return FilePlan(name, original, [write], original.size, is_streamed=is_large)
+        write = Cas(name, content, version, attributes=attributes)
+        return FilePlan(name, original, [write], original.size, is_streamed=is_large, seal=seal)
 
-    async def _patched(self, name: Name, original: File, version: int, base: Base) -> FilePlan | None:
+    async def plan_expiry(self, name: Name, original: File, copy: File) -> FilePlan:
+        """Return the commands that correct the expiry of an otherwise equal copy."""
+        step = touch_step(name, copy, original.exptime(self._source.now_us()))
+        is_renewal = original.deadline_us > 0 and copy.deadline_us > 0
+        if is_renewal or not has_space_for_stamp(copy.attributes):
+            return step
+        check, touch = step.commands
+        seal = Seal.of(name, await self._digests(name, original), copy.attributes, original.deadline_us)
+        return FilePlan(name, None, [check, commands.SetAttributes(name), touch], seal=seal)
+
+    async def _digests(self, name: Name, original: File) -> bytes:
+        """Return what an inventory will list as the copy's content."""
+        if original.size > BLOCK_BYTES:
+            return await self._source.digests(name, original)
+        content = bytes_of(original.content)
+        return content if original.size <= TINY_BYTES_MAX else digest_of(content)
+
+    async def _patched(self, name: Name, original: File, digests: bytes, version: int, base: Base) -> FilePlan | None:
         """Plan to patch a file of the target. Return None if a full write is better, or the only way."""
         fetched = await self._target.fetch({base.name: base.file})
         old = fetched.get(base.name, base.file)
         attributes = dict(self._attributes(original))
         removals = {key: "" for key, _ in old.attributes}
         changes = tuple(sorted((removals | attributes).items()))
-        is_settable = all(attributes.values()) and files.FLAGS_ATTRIBUTE not in dict(changes)
-        if not is_settable or attributes_bytes(changes) > ATTRIBUTES_BYTES_MAX or old.size <= BLOCK_BYTES:
+        is_settable = all(text for _, text in original.attributes) and files.FLAGS_ATTRIBUTE not in dict(changes)
+        if not is_settable or not has_space_for_stamp(changes) or old.size <= BLOCK_BYTES:
             return None
 
-        new_digests = await self._source.digests(name, original)
         old_digests = await self._target.digests(base.name, old)
-        offsets = list(_changed_offsets(old_digests, new_digests))
+        offsets = list(_changed_offsets(old_digests, digests))
         patches_max = min(self._spare_patches, self._spare_commands - _COMMANDS_AROUND_PATCHES)
         if len(offsets) > patches_max or len(offsets) * BLOCK_BYTES >= original.size:
             return None
@@ -126,14 +149,27 @@ class WritePlanner:
         if original.modified_us:
             seconds, microseconds = divmod(original.modified_us, MICROSECONDS)
             date[files.MTIME_ATTRIBUTE] = f"{seconds}.{microseconds:06}"
-        source = {}
-        if source_id := self._source.status.cluster_id:
-            source[files.SOURCE_ATTRIBUTE] = source_id
+        source = {files.SOURCE_ATTRIBUTE: self._source.cluster_id}  # `add_stamp` completes it.
         for added in (date | source, date):
             attributes = tuple(sorted((added | dict(original.attributes)).items()))
             if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
                 return attributes
         return original.attributes
+
+
+def has_space_for_stamp(attributes: files.Attributes) -> bool:
+    """Return whether a stamp fits beside these attributes."""
+    others = tuple(pair for pair in attributes if pair[0] != files.SOURCE_ATTRIBUTE)
+    return attributes_bytes(others) + STAMP_BYTES_MAX <= ATTRIBUTES_BYTES_MAX
+
+
+def add_stamp(step: FilePlan, pair: Pair, checkpoint: Checkpoint, original_version: int) -> None:
+    """Stamp the file that a step writes. The checkpoint is known only once the steps are grouped into transactions."""
+    stamp = Stamp(pair.source.cluster_id, scope_of(pair.prefix), checkpoint, original_version, step.seal)
+    for position, command in enumerate(step.commands):
+        if isinstance(command, Cas | commands.SetAttributes) and has_space_for_stamp(command.attributes):
+            attributes = dict(command.attributes) | {files.SOURCE_ATTRIBUTE: stamp.encode()}
+            step.commands[position] = replace(command, attributes=tuple(sorted(attributes.items())))
 
 
 def touch_step(name: Name, copy: File, seconds: int) -> FilePlan:
@@ -147,6 +183,8 @@ def transactions_of(steps: Sequence[FilePlan], bytes_max: int) -> Iterator[list[
     command_count = attribute_count = size_bytes = 0
     for step in steps:
         step_attributes = sum(len(getattr(command, "attributes", ())) for command in step.commands)
+        if step.seal is not None:
+            step_attributes = max(step_attributes, 1)  # The stamp is added later.
         fits = (
             command_count + len(step.commands) <= TRANSACTION_COMMANDS_MAX
             and attribute_count + step_attributes <= commands.TRANSACTION_ATTRIBUTES_MAX

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Final, NamedTuple
 
+from fileserver.backup.standby.stamps import Stamp
 from fileserver.client import ClientError, DeniedError, GoneError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.selection.choosing import may_read_all
@@ -28,8 +29,8 @@ class Inventory(NamedTuple):
     files: dict[Name, File]
     lost: list[Name]
     """The files that no server can read. They have no digests."""
-    sources: dict[Name, bytes]
-    """The clusters from which copies have come."""
+    stamps: dict[Name, Stamp]
+    """The stamps of the files that were copied from another cluster."""
 
 
 class Side:
@@ -42,6 +43,11 @@ class Side:
         self.max_file_bytes = MAX_FILE_BYTES_DEFAULT
         """This also limits the content of a transaction."""
         self.lost: Final[set[int]] = set()  # The versions that an inventory couldn't read.
+
+    @property
+    def cluster_id(self) -> str:
+        """The cluster's id; empty for a standalone server."""
+        return self.status.cluster_id or ""
 
     def now_us(self) -> int:
         """Return the time on this process's clock."""
@@ -65,7 +71,7 @@ class Side:
         """Describe the files with a prefix, or one version of a file."""
         query = Dump(prefix, with_details=True, skips_lost=True, with_digests=True, version=version)
         with await self.session.download(query) as download:
-            found = Inventory(expect(DumpHead, download.item).version, files={}, lost=[], sources={})
+            found = Inventory(expect(DumpHead, download.item).version, files={}, lost=[], stamps={})
             now_us = self.now_us()
             while True:
                 item = await download.receive()
@@ -78,8 +84,9 @@ class Side:
                     description = bytes_of(file.content)
                     if download.streamed_bytes:
                         description = b"".join([block async for block in _blocks_in(download)])
-                    size, source_id, digests = description.split(b" ", 2)
-                    found.sources[name] = source_id
+                    size, stamp, digests = description.split(b" ", 2)
+                    if stamp:
+                        found.stamps[name] = Stamp.parse(stamp.decode())
                     found.files[name] = _dated(file._replace(size=int(size), content=digests), now_us)
         lost = await self.look_up(found.lost)
         found.files.update(lost)

@@ -6,20 +6,32 @@ same versions can be sent again, and a lock that has just been taken in the targ
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from os.path import commonprefix
 from typing import Final
 
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.standby.comparing import ABSENT, EXPIRED, Pair, expires_alike, is_due, looks_alike, spared_kind
-from fileserver.backup.standby.planning import Bases, FilePlan, WritePlanner, touch_step, transactions_of
+from fileserver.backup.standby.journals import stale_journals
+from fileserver.backup.standby.planning import (
+    Bases,
+    FilePlan,
+    WritePlanner,
+    add_stamp,
+    has_space_for_stamp,
+    touch_step,
+    transactions_of,
+)
+from fileserver.backup.standby.reading import OUTDATED
+from fileserver.backup.standby.stamps import Checkpoint, Seal
 from fileserver.client import BadRequestError, GoneError, NotAppliedError, OutcomeUnknownError
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import expect
 from fileserver.model import commands
 from fileserver.model.answers import Quotas
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Cas, Command, Proposal, Touch
-from fileserver.model.contents import size_of
+from fileserver.model.contents import bytes_of, size_of
 from fileserver.model.digests import BLOCK_BYTES, TINY_BYTES_MAX
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of
@@ -27,12 +39,20 @@ from fileserver.model.queries import ListQuotas
 from fileserver.model.values import replace
 
 CHUNK_FILES: Final = TRANSACTION_COMMANDS_MAX
+_CARRIERS_MAX: Final = 100
+"""How many files to consider for a stamp that only records a checkpoint."""
 
 
 class Sender:
     """Changes the files of the target."""
 
-    def __init__(self, pair: Pair, on_sent: Callable[[int], None] = lambda _size: None) -> None:
+    def __init__(
+        self,
+        pair: Pair,
+        on_sent: Callable[[int], None] = lambda _size: None,
+        before_commit: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """``before_commit`` can veto each transaction by raising an exception."""
         self.copied = self.deleted = 0
         self.wanted: dict[Name, File] = {}
         """The versions that the target still needs. Only tiny ones have to be complete: others are read."""
@@ -46,6 +66,13 @@ class Sender:
         """The lease time at which a later version was last substituted for a wanted one, if ever."""
         self.trusted_versions: Final[set[int]] = set()
         """The target's last version of each transaction that was sent from here, and needs no second look."""
+        self.touched: Final[set[Name]] = set()
+        """The files whose expiry was set from here, until the target's watch has reported that."""
+        self.sends_everything = True
+        """False if some originals never become `wanted`, so that no stamp may call the target complete."""
+        self._newest_version = 0
+        self._is_split = False
+        self._before_commit = before_commit
         self._pair = pair
         self._source = pair.source
         self._target = pair.target
@@ -56,6 +83,8 @@ class Sender:
         self.wanted = wanted
         self.blocked.clear()
         self.trusted_versions.clear()
+        self.touched.clear()
+        self._newest_version = 0
 
     async def send(self, copies: Mapping[Name, File] | None, *, takes_latest: bool) -> int:
         """Send the `wanted` versions, and return the number of transactions. ``copies`` may be a recent inventory.
@@ -67,16 +96,54 @@ class Sender:
             gone = [name for name, file in self.wanted.items() if not file.version]
         else:
             gone = [name for name, file in self.wanted.items() if file == EXPIRED]
-        for name in self.wanted:
+        for name, file in self.wanted.items():
+            self._newest_version = max(self._newest_version, file.version)
             self.blocked.pop(name, None)
         leftovers = await self._copies(gone, copies)
         is_too_many = len(written) + len(leftovers) > TRANSACTION_COMMANDS_MAX
         if is_too_many and self._pair.deletes and await self._send_by_prefix(written, leftovers):
             transactions = 1
         else:
-            transactions = await self._send_in_chunks(written, leftovers, copies, takes_latest=takes_latest)
+            self._is_split = is_too_many
+            try:
+                transactions = await self._send_in_chunks(written, leftovers, copies, takes_latest=takes_latest)
+            except BadRequestError as error:
+                if not self._is_split or error.error not in (OVER_QUOTA, OVER_QUOTA_KEPT):
+                    raise
+                transactions = await self._send_freeing_space_first(leftovers, takes_latest=takes_latest)
         self.wanted.clear()
         return transactions
+
+    async def record_checkpoint(self) -> None:
+        """Renew the stamp of one file, if the next run would otherwise mistake accepted files for new work."""
+        ledger = self._pair.ledger
+        if not ledger.recorded < ledger.needed <= ledger.accepted:
+            return
+        listed = await self._source.listed(self._pair.prefix, _CARRIERS_MAX)
+        copies = await self._target.look_up(listed)
+        for name in sorted(copies, key=lambda name: (copies[name].deadline_us > 0, copies[name].size)):
+            copy = copies[name]
+            if kind_of(name, copy) or copy.version > ledger.accepted or not has_space_for_stamp(copy.attributes):
+                continue
+            with suppress(*OUTDATED):
+                found = await self._target.inventory(name, copy.version)
+                seal = Seal.of(name, bytes_of(found.files[name].content), copy.attributes, copy.deadline_us)
+                renewal: list[Command] = [commands.Check(name, copy.version), commands.SetAttributes(name)]
+                await self._commit([FilePlan(name, None, renewal, seal=seal)])
+                break
+        ledger.recorded = ledger.accepted  # Without a suitable file, the next copy will record it.
+
+    async def _send_freeing_space_first(self, leftovers: Mapping[Name, File], *, takes_latest: bool) -> int:
+        """Send the remaining files in the order that needs the least quota: deletions, shrinking files, the rest."""
+        remaining = {name: copy for name, copy in leftovers.items() if name in self.wanted}
+        deletions = list(transactions_of([*self._deletions(remaining)], self._target.max_file_bytes))
+        for transaction in deletions:
+            await self._commit(transaction)
+        written = [name for name, file in self.wanted.items() if file.version]
+        originals = await self._source.look_up(written)
+        copies = await self._target.look_up(written)
+        written.sort(key=lambda name: originals.get(name, ABSENT).size - copies.get(name, ABSENT).size)
+        return len(deletions) + await self._send_in_chunks(written, {}, copies, takes_latest=takes_latest)
 
     async def _send_in_chunks(
         self,
@@ -99,10 +166,14 @@ class Sender:
             originals = await self._originals(names, is_exact=is_atomic and not takes_latest)
             present = await self._copies(originals, copies)
             steps = await self._plan(originals, present, WritePlanner(self._pair, bases, spare_commands))
-            if start + len(names) == len(written):  # Deletions come last, so that a renamed file is never missing.
+            is_last_chunk = start + len(names) == len(written)
+            if is_last_chunk:  # Deletions come last, so that a renamed file is never missing.
                 steps += self._deletions(leftovers)
-            for transaction in transactions_of(steps, self._target.max_file_bytes):
-                await self._commit(transaction)
+                steps += await self._emptied_journals()
+            groups = list(transactions_of(steps, self._target.max_file_bytes))
+            self._is_split |= len(groups) > 1
+            for transaction in groups:
+                await self._commit(transaction, is_last=is_last_chunk and transaction is groups[-1])
                 transactions += 1
             for name in names:
                 self.wanted.pop(name, None)
@@ -172,7 +243,7 @@ class Sender:
                 self.vanished += 1
             elif name in twins and await self._is_same(name, original, name, twins[name]):
                 if not expires_alike(original, twins[name], now_us):
-                    steps.append(touch_step(name, twins[name], original.exptime(now_us)))
+                    steps.append(await writes.plan_expiry(name, original, twins[name]))
             else:
                 steps.append(await writes.plan(name, original, copy))
         return steps
@@ -186,6 +257,15 @@ class Sender:
             elif not is_due(copy, self._source.now_us()):
                 yield touch_step(name, copy, seconds=1)  # The original has expired, so let the copy expire too.
 
+    async def _emptied_journals(self) -> list[FilePlan]:
+        if self._pair.deletes:
+            return []
+        journals = await stale_journals(self._pair, (name for name, file in self.wanted.items() if file == ABSENT))
+        return [
+            FilePlan(name, None, [Cas(name, b"", journal.version)], seal=Seal.of(name, b"", (), deadline_us=0))
+            for name, journal in journals.items()
+        ]
+
     async def _is_same(self, name: Name, original: File, copy_name: Name, copy: File) -> bool:
         """Return whether two versions that were fetched and look alike have the same content and flags."""
         if flags_of(original.attributes) != flags_of(copy.attributes):
@@ -194,14 +274,19 @@ class Sender:
             return original.content == copy.content
         return await self._source.digests(name, original) == await self._target.digests(copy_name, copy)
 
-    async def _commit(self, steps: Sequence[FilePlan]) -> None:
+    async def _commit(self, steps: Sequence[FilePlan], *, is_last: bool = False) -> None:
         """Send one transaction, and remove its files from `wanted`."""
+        if self._before_commit is not None:
+            await self._before_commit()
+        checkpoint = self._stamp(steps, is_last=is_last)
         self._pair.require_same_source()
         began_us = self._source.now_us()
         for step in steps:  # Earlier transactions can take long, so each time to live is calculated only now.
             last = step.commands[-1] if step.commands else None
             if step.original and isinstance(last, Cas | Touch):
                 step.commands[-1] = replace(last, exptime=step.original.exptime(began_us))
+            if isinstance(last, Touch):
+                self.touched.add(step.name)
         plain = tuple(command for step in steps if not step.is_streamed for command in step.commands)
         try:
             if streamed := [step for step in steps if step.is_streamed]:
@@ -213,6 +298,7 @@ class Sender:
             if not error.name:
                 error.args = (f"{await self._refused_in(steps, error)}: {error}",)
             raise
+        self._note_recorded(steps, checkpoint)
         changed = [step.original for step in steps if step.original]
         # A time to live counts from the commit, so after a slow transfer the copy would expire late. Such a
         # transaction isn't trusted, which makes the standby treat it as drift and correct the expiry.
@@ -221,13 +307,36 @@ class Sender:
         if changed and not may_expire_late:
             self.trusted_versions.add(version)
         for step in steps:
-            del self.wanted[step.name]
+            self.wanted.pop(step.name, None)
         for original in changed:
             if original.version:
                 self.copied += 1
             else:
                 self.deleted += 1
             self._on_sent(original.size)
+
+    def _stamp(self, steps: Sequence[FilePlan], *, is_last: bool) -> Checkpoint:
+        """Stamp the files of a transaction with the checkpoint that holds once it is committed, and return that."""
+        ledger = self._pair.ledger
+        complete = ledger.complete
+        if is_last and self.sends_everything and not self.blocked:
+            complete = max(complete, self._newest_version)
+        checkpoint = Checkpoint(ledger.accepted, complete)
+        for step in steps:
+            if step.seal is not None:
+                add_stamp(step, self._pair, checkpoint, (step.original or ABSENT).version)
+        return checkpoint
+
+    def _note_recorded(self, steps: Sequence[FilePlan], checkpoint: Checkpoint) -> None:
+        """Track a lasting file that carries the checkpoint, in order to notice when it is deleted."""
+        ledger = self._pair.ledger
+        ledger.complete = checkpoint.complete
+        for step in steps:
+            if step.seal is not None and not step.seal.expiry:
+                ledger.carrier = step.name
+                ledger.recorded = checkpoint.accepted
+            elif step.name == ledger.carrier:
+                ledger.recorded = 0
 
     async def _stream(self, plain: Sequence[Command], streamed: Sequence[FilePlan]) -> int:
         with await self._target.session.upload([*plain, *streamed[0].commands], None) as upload:

@@ -71,6 +71,8 @@ class Watcher:
         self.feed: Final = Feed(None if after is None else check_version(after))
         self.is_loaded = True
         """False if the next connection has to start over with a ``reset``, instead of resuming."""
+        self.disconnections = 0
+        """How many connections the watch has lost or closed."""
         self.load_seconds = 0.0
         """How long the last successful attempt to load the files took."""
 
@@ -211,6 +213,7 @@ class Watcher:
     def _disconnect(self) -> None:
         subscription, self._subscription = self._subscription, None
         if subscription is not None:
+            self.disconnections += 1
             subscription.close()
 
 

@@ -105,6 +105,8 @@ class Load:
     """How many of them use ``--cached``."""
     mount_weights: tuple[int, ...] = MOUNT_WEIGHTS[0]
     """How often their processes change the tree, share a directory, edit, log, lock, and follow a file."""
+    failovers: bool = False
+    """Whether applications write to a standby while its copy is stopped or paused."""
     standbys: int = 0
     """Programs that keep a spare server equal to the cluster, as ``copy --follow --delete`` does."""
     shared: float = 0.0

@@ -79,20 +79,27 @@ def start_standby(world, folder, deletes):
     source, target = world.model, world.there.model.tree
     is_swapped = deletes and _is_swapped(world, folder)
     own = [name for name in source.tree.names() if name.startswith(folder)]
+    is_untouched = world.notes.get("stopped standby") == _standby_state(world, folder)
     process, output = world.start_fs(*_copy(world, folder), "--follow", "--json", *["--delete"] * deletes)
     world.notes["standby"] = Standby(process, output, folder, deletes, world.user, held_locks(world, world.there))
     world.unchecked = world.there
-    has_caught_up = _catch_up(
-        world, may_refuse=deletes and any(it.startswith(folder) for it in target.names() - {*own})
-    )
+    has_extra = any(it.startswith(folder) for it in target.names() - {*own})
+    # Other steps use both clusters, so only an untouched standby of the same source is sure to resume.
+    has_caught_up = _catch_up(world, may_refuse=deletes and has_extra, may_have_diverged=not is_untouched)
     require(not (has_caught_up and is_swapped), "the standby has deleted files that never came from this source")
+
+
+def _standby_state(world, folder):
+    source, target = (world.admin(cluster).status() for cluster in (world.here, world.there))
+    files = world.there.model.tree.under(folder)
+    return folder, source["cluster_id"], target["cluster_id"], target["version"], files
 
 
 def _reports(standby):
     return [json.loads(line) for line in standby.output.read_text().split("\n")[:-1]]
 
 
-def _catch_up(world, *, may_refuse=False):
+def _catch_up(world, *, may_refuse=False, may_have_diverged=False):
     """Wait until the standby reports all changes up to now, and check its files. If it stalls, stop it."""
     standby, model = world.notes["standby"], world.model
     version, asked_at = world.observe(world.here).version, time.monotonic()
@@ -117,6 +124,7 @@ def _catch_up(world, *, may_refuse=False):
     state = eventually(look, f"the standby doesn't reach version {version}")
     world.last = Result(standby.process.poll() or 0, errors=standby.output.with_suffix(".err").read_text())
     if state != "caught up":
+        may_refuse = may_refuse or (may_have_diverged and "to discard its changes" in world.last.errors)
         require(may_stall or (may_refuse and world.last.status == 2), "the standby has ended")
         _stop(world, "KILL")
         return False
@@ -179,6 +187,33 @@ def stop_standby(world, how):
     if _catch_up(world):
         _stop(world, how)
         require(how == "KILL" or not world.notes["standby"].process.returncode, "the exit status isn't 0")
+        world.notes["stopped standby"] = _standby_state(world, world.notes["standby"].folder)
+
+
+@step("copy", weight=2, is_costly=True, change=("write", "append", "delete"))
+def fail_over_unplanned(world, change):
+    """Kill the copy, change a file in the standby, and start the copy again as a returning main site would."""
+    assume(world.unchecked)
+    standby = world.notes["standby"]
+    assume(standby.user == world.user == "admin" and not standby.locks)
+    assume(not world.model.may_refuse_content and not world.there.model.may_refuse_content)
+    name = f"{world.top}{standby.folder}order"
+    for path in (f"{name}-book", name):
+        world.note(before=f"echo -n old | fs {world.here.name} admin write {path}")
+        world.admin(world.here).write(path, "old")
+    world.adopt(world.here)
+    stop_standby(world, "KILL")
+    target = world.admin(world.there)
+    world.note(before=f"echo -n new | fs {world.there.name} admin {change} {name}")
+    if change == "delete":
+        target.delete(name)
+    else:
+        getattr(target, change)(name, "new")
+    before = world.adopt(world.there)
+    process, output = world.start_fs(*_copy(world, standby.folder), "--follow", *["--delete"] * standby.deletes)
+    eventually(lambda: process.poll() is not None or "at version" in output.read_text(), "the copy hangs")
+    require(process.poll() == 2, "the copy resumes after a failover")
+    check_outcome(before, world.adopt(world.there), 0, Intent({}))
 
 
 @step()

@@ -1,4 +1,4 @@
-"""Bugs that make a standby's report untrue. All of them patch the product."""
+"""Bugs that make a standby's report untrue, or destroy its files. All of them patch the product."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager
 from unittest.mock import patch
 
 from fileserver.backup.standby.comparing import Pair, looks_alike
+from fileserver.backup.standby.following import Standby
 from fileserver.backup.standby.watching import ClusterWatch
 from fileserver.store.tables.amendments import Amendments
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
@@ -42,6 +43,20 @@ class StandbyKeepsFilesDeletedWhileStopped(BuggyServer):
             return original.content == copy.content and looks_alike(original, copy, needs_date=True)
 
         return patch.object(Pair, "differences", differences)
+
+
+class StandbyUndoesFailover(BuggyServer):
+    """A copy that resumes after an outage destroys what applications have written to the standby."""
+
+    conditions = f"{_CALM} files=20 think-us=300000 standbys=3 failovers=yes"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Review the standby only at the start."""
+
+        async def ignore_interruptions(_self):
+            pass
+
+        return patch.object(Standby, "_guard", ignore_interruptions)
 
 
 class StandbyFollowsAcrossGap(BuggyServer):

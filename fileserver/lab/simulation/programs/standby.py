@@ -7,9 +7,12 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Final, cast
 
+from fileserver.backup.copying import Pass
+from fileserver.backup.progress import Silent
 from fileserver.backup.standby.comparing import Pair, WrongSource
+from fileserver.backup.standby.divergence import Diverged
 from fileserver.backup.standby.following import Standby
-from fileserver.client import BadRequestError, NotAppliedError
+from fileserver.client import BadRequestError, ClientError, NotAppliedError
 from fileserver.client.session import Session
 from fileserver.config import Address
 from fileserver.lab.simulation.checks.file_state import FileState
@@ -18,11 +21,16 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.spare_server import SpareServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
+from fileserver.model.commands import Append, Proposal, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, Attributes, with_flags
 
 _ADDRESS: Final = Address("127.0.0.1", 7000)
 _LIFE_SECONDS_MAX: Final = 30
+_FAILOVER_CHANCE: Final = 0.03
+"""The chance of a failover after each step."""
+_OUTAGE_SECONDS: Final = 3
+_WORK: Final = b"written after the failover"
 
 
 class StandbyProgram(Program):
@@ -52,6 +60,8 @@ class StandbyProgram(Program):
         self._target = SpareServer(environment.loop, history_bytes, environment.options.max_file_bytes)
         self._driver.add_route(_ADDRESS, cast("SimulatedServer", self._target))
         self._samples.clear()
+        self._work: bytes | None = None
+        """The file that an application changed in the target after a failover."""
 
     async def _round(self) -> None:
         driver = self._driver
@@ -67,21 +77,80 @@ class StandbyProgram(Program):
                 while self._model is consistency.model and (driver.now() < until or self.stopped):
                     self._samples.append((driver.lease_time(), {n: len(it) for n, it in self._model.past.items()}))
                     await standby.step()
+                    self._check_work()
                     report = standby.report()
-                    if report is not None and self._model is consistency.model:
+                    if report is not None and self._model is consistency.model and self._work is None:
                         self._check(*report)
+                        if self._is_failover_due():
+                            await self._fail_over(target)
+                            if self._rng.random() < 0.5:  # Otherwise the copy was only paused.
+                                break
         except NotAppliedError:
             pass
         except BadRequestError as error:
             if consistency.past.has_history:
                 raise Violation(f"{self.name} is refused: {error}") from error
         except WrongSource as error:
+            self._check_work()
             # Copies can name their source only if it has an id.
-            if self._model is consistency.model and source.servers.cluster_id and not source.servers.replacements:
+            is_same_source = self._model is consistency.model and not source.servers.replacements
+            if is_same_source and source.servers.cluster_id and self._work is None and not self._is_in_doubt(error):
                 raise Violation(f"{self.name} stops: {error}") from error
-            self._replace_target()
+            if not (is_same_source and self._work and await self._discard_work(source, target)):
+                self._replace_target()
         source.close_idle()
         target.close_idle()
+
+    def _is_in_doubt(self, error: WrongSource) -> bool:
+        """Return whether a missing copy may have expired too long ago for the target's history to prove that."""
+        if not isinstance(error, Diverged) or self._target.store.history.first_version <= 1:
+            return False
+        has_expired_before = any(state.deadline_us for state in self._model.past.get(error.name, ()))
+        return has_expired_before and self._target.store.lookup(error.name) is None
+
+    def _lasting_copies(self) -> list[bytes]:
+        store = self._target.store
+        return [name for name in store.table.files if (file := store.lookup(name)) and not file.deadline_us]
+
+    def _is_failover_due(self) -> bool:
+        if not self._environment.load.failovers or self.stopped:
+            return False
+        return self._rng.random() < _FAILOVER_CHANCE and len(self._lasting_copies()) > 1
+
+    async def _fail_over(self, target: Session) -> None:
+        """Create, overwrite or append to a file in the target, while the copy isn't running."""
+        name = self._rng.choice([*self._lasting_copies(), self._prefix + b"order"])
+        changes: list[Write | Append] = [
+            Write(name, _WORK),
+            Append(name, _WORK, self._environment.options.max_file_bytes),
+        ]
+        command = self._rng.choice(changes)
+        await self._driver.sleep(_OUTAGE_SECONDS)
+        try:
+            await target.call(Proposal((command,)))
+        except ClientError as error:  # The change may still arrive, so nothing can be said about this target.
+            self._replace_target()
+            raise NotAppliedError("the failover was abandoned") from error
+        self._work = name
+        self._environment.events["failovers"] += 1
+
+    def _check_work(self) -> None:
+        if self._work is None:
+            return
+        file = self._target.store.lookup(self._work)
+        if file is None or not bytes_of(file.content).endswith(_WORK):
+            raise Violation(f"{self.name} has destroyed {self._work!r}, which was written after a failover")
+
+    async def _discard_work(self, source: Session, target: Session) -> bool:
+        """Make one pass with ``--delete``, and return whether it ran to its end."""
+        self._work = None
+        once = Pass(Pair(source, target, self._prefix, deletes=True), Silent())
+        try:
+            await once.compare()
+            await once.send()
+        except (ClientError, WrongSource):
+            return False
+        return True
 
     def _check(self, version: int, behind_seconds: float) -> None:
         self._environment.events["standby reports"] += 1

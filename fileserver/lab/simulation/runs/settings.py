@@ -46,6 +46,7 @@ BUCKETS: Final = 0.25
 """In this share of those that have folders, buckets have settings and files have tags."""
 MOUNTS: Final = 0.25
 """In this share of the runs without thousands of files and without old servers, machines mount a folder."""
+FIRST_SEED_WITH_FAILOVERS: Final = 100
 STANDBYS: Final = 0.15
 """In this share of the runs without thousands of files, a standby follows the cluster."""
 UPDATERS: Final = 0.3
@@ -275,6 +276,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("cached-mounts", _Part.LOAD, "cached_mounts", _Whole(0, 1_000)),
         Setting("mount-weights", _Part.LOAD, "mount_weights", _Weights(len(MOUNT_WEIGHTS[0]))),
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
+        Setting("failovers", _Part.LOAD, "failovers", _YesOrNo()),
         Setting("standbys", _Part.LOAD, "standbys", _Whole(0, 1_000)),
         Setting("shared", _Part.LOAD, "shared", _Share()),
         Setting("corner-cases", _Part.LOAD, "corner_cases", _YesOrNo()),
@@ -318,6 +320,8 @@ def draw(seed: int) -> Scenario:
     load = attrs.evolve(load, tunnel=Random(f"tunnel {seed}").random() < 0.5)
     if Random(f"standbys {seed}").random() < STANDBYS and not load.initial_files:
         load = attrs.evolve(load, standbys=1)
+        if seed >= FIRST_SEED_WITH_FAILOVERS:
+            load = attrs.evolve(load, failovers=Random(f"failovers {seed}").random() < 0.5)
     if seed >= FIRST_SEED_WITH_UPDATERS and Random(f"updaters {seed}").random() < UPDATERS and not load.initial_files:
         load = attrs.evolve(load, updaters=3)
     if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:

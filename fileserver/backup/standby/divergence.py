@@ -1,0 +1,252 @@
+"""Decides whether others have changed the target while no copy was watching, as they do after a failover.
+
+A difference between the clusters doesn't say which of them changed. The `stamps` do:
+
+* A file that is newer than the accepted version, and has no matching stamp, was written by somebody else.
+* A missing file was deleted by somebody else if a checkpoint says that it had arrived. A deletion can take the latest
+  checkpoint with it, so the histories of both clusters are consulted too.
+
+Expiry and locks are nobody's work. A target that was never a standby is accepted as it is.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from fileserver.backup.standby.comparing import Pair, WrongSource, looks_alike
+from fileserver.backup.standby.past import HistoryReader
+from fileserver.backup.standby.planning import has_space_for_stamp
+from fileserver.backup.standby.reading import Inventory
+from fileserver.backup.standby.stamps import Checkpoint, Ledger, Seal, Stamp
+from fileserver.client.selection.kinds import kind_of
+from fileserver.model.contents import bytes_of
+from fileserver.model.digests import BLOCK_BYTES
+from fileserver.model.events import EventKind
+from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
+
+_SAMPLED_FILES: Final = 100
+"""If no current file carries a stamp, the earlier versions of this many are searched for one."""
+_LIFECYCLE: Final = b"lifecycle"
+"""The author of the deletions that lifecycle rules cause."""
+_REMOVALS: Final = (EventKind.DELETE, EventKind.EXPIRE)
+
+
+class Diverged(WrongSource):
+    """The target may hold work that exists nowhere else."""
+
+    def __init__(self, finding: str, name: Name = b"") -> None:
+        self.name: Final = name
+        super().__init__(
+            f"{finding}, so nothing is changed: to keep the standby's files, copy them back; to discard its changes, "
+            "run copy --delete once without --follow (--dry-run lists the differences)"
+        )
+
+
+class Checkpoints:
+    """The latest checkpoint for each prefix that was copied from one cluster."""
+
+    def __init__(self, inventory: Inventory, source_id: str) -> None:
+        self.by_prefix: Final[dict[Name, Checkpoint]] = {}
+        for name, stamp in inventory.stamps.items():
+            prefix = stamp.prefix_in(name)
+            if stamp.source_id == source_id and prefix is not None:
+                self.by_prefix[prefix] = max(stamp.checkpoint, self.by_prefix.get(prefix, stamp.checkpoint))
+
+    def covering(self, name: Name) -> Checkpoint:
+        """Return the latest checkpoint that applies to a name or a prefix."""
+        return max((it for prefix, it in self.by_prefix.items() if name.startswith(prefix)), default=Checkpoint())
+
+
+class Review:
+    """Examines the result of one comparison."""
+
+    def __init__(self, pair: Pair, originals: Inventory, copies: Inventory) -> None:
+        self._pair: Final = pair
+        self._originals: Final = originals
+        self._copies: Final = copies
+        self._source_past: Final = HistoryReader(pair.source, originals.version)
+        self._target_past: Final = HistoryReader(pair.target, copies.version)
+        self._checkpoints: Final = Checkpoints(copies, pair.source.cluster_id)
+        self._copied_back: Final = Checkpoints(originals, pair.target.cluster_id)
+        self._differing: Final = pair.differences(originals.files, copies.files).keys()
+        # Earlier releases left no checkpoints, but they did see whatever preceded their oldest copy.
+        unsealed = (
+            copies.files[name].version - 1
+            for name, stamp in copies.stamps.items()
+            if stamp.seal is None and self._is_intact(name)
+        )
+        self._before_unsealed: Final = min(unsealed, default=0)
+
+    async def refuse_divergence(self) -> None:
+        """Raise Diverged if following the source could destroy the work of others."""
+        for name, stamp in self._copies.stamps.items():
+            copy = self._copies.files[name]
+            is_from_elsewhere = stamp.source_id != self._pair.source.cluster_id
+            if is_from_elsewhere and copy.version > self._accepted(name) and not kind_of(name, copy):
+                raise Diverged(f"{name.decode()} in the standby was copied from a different cluster", name)
+        if self._is_source_behind():
+            raise Diverged("the standby is ahead of the source, which may have been rolled back")
+        if not await self._is_standby():
+            return
+        extra = self._copies.files.keys() - self._originals.files.keys()
+        for name in sorted(self._differing | extra):
+            if name in self._copies.files:
+                if await self._was_written(name):
+                    raise Diverged(f"others changed {name.decode()} in the standby while the copy was away", name)
+            elif await self._was_deleted(name):
+                raise Diverged(f"others deleted {name.decode()} from the standby while the copy was away", name)
+
+    def accept(self) -> None:
+        """Accept the target as it is, so that future stamps say so."""
+        pair = self._pair
+        stored = self._checkpoints.covering(pair.prefix)
+        ledger = Ledger(accepted=self._copies.version, complete=stored.complete, recorded=stored.accepted)
+        for name, copy in self._copies.files.items():
+            stamp = self._copies.stamps.get(name)
+            if stamp is not None and stamp.checkpoint == stored:
+                ledger.carrier = name
+            stays = name not in self._differing and not kind_of(name, copy)
+            if stays and copy.version > self._before_unsealed and not self._is_intact(name):
+                ledger.needed = max(ledger.needed, copy.version)
+        if self._is_source_behind():
+            ledger.complete = 0
+            ledger.needed = ledger.accepted
+        pair.ledger = ledger
+
+    def carry_over(self) -> None:
+        """Keep a standby's checkpoint as it is, because a plain copy doesn't discard the work of others."""
+        stored = self._checkpoints.covering(self._pair.prefix)
+        accepted = self._accepted(self._pair.prefix) if self._copies.stamps else self._copies.version
+        self._pair.ledger = Ledger(accepted, stored.complete)
+
+    def _accepted(self, name: Name) -> int:
+        return max(self._pair.ledger.accepted, self._checkpoints.covering(name).accepted, self._before_unsealed)
+
+    def _is_settled(self, name: Name, version: int) -> bool:
+        """Return whether a change in the target was accepted, or has since been copied to the source."""
+        return version <= max(self._accepted(name), self._copied_back.covering(name).complete)
+
+    def _is_source_behind(self) -> bool:
+        prefixes = (max(prefix, self._pair.prefix, key=len) for prefix in self._checkpoints.by_prefix)
+        return any(self._checkpoints.covering(prefix).complete > self._originals.version for prefix in prefixes)
+
+    async def _is_standby(self) -> bool:
+        if self._copies.stamps or self._pair.has_followed:
+            return True
+        changed = [name for name in self._differing if await self._target_past.events_of(name)]
+        for name in islice(changed, _SAMPLED_FILES):
+            if await self._target_past.last_copy(name):
+                return True
+        return False
+
+    def _seal_of(self, name: Name) -> Seal:
+        copy = self._copies.files[name]
+        return Seal.of(name, bytes_of(copy.content), copy.attributes, copy.deadline_us)
+
+    def _is_intact(self, name: Name) -> bool:
+        """Return whether a file's own stamp suggests that it is an unchanged copy from the source."""
+        stamp = self._copies.stamps.get(name)
+        if stamp is None or stamp.source_id != self._pair.source.cluster_id:
+            return False
+        if stamp.seal is None:
+            return MTIME_ATTRIBUTE in dict(self._copies.files[name].attributes)  # Any edit removes it.
+        return stamp.seal == self._seal_of(name)
+
+    async def _was_written(self, name: Name) -> bool:
+        """Return whether somebody else created or changed a file of the target."""
+        copy = self._copies.files[name]
+        stamp = self._copies.stamps.get(name)
+        if kind_of(name, copy) or copy.version in self._pair.target.lost:
+            return False
+        if self._was_amended(name):
+            return True
+        if self._is_settled(name, copy.version):
+            return False
+        if stamp is None:
+            return has_space_for_stamp(copy.attributes)
+        if stamp.seal is None:
+            return await self._was_unsealed_written(name, copy)
+        seal = self._seal_of(name)
+        if seal.body != stamp.seal.body:
+            return True
+        if seal.name != stamp.seal.name:
+            # The sender renames a large folder with one command, which can't update the stamps.
+            is_renamed = await self._identity_of(name) != copy.version
+            return not (is_renamed and await self._source_knows(name))
+        return await self._was_reverted(name, copy, stamp)
+
+    def _was_amended(self, name: Name) -> bool:
+        """Return whether a copy's tags or expiry match neither its stamp nor its original. These take no version."""
+        stamp = self._copies.stamps.get(name)
+        original = self._originals.files.get(name)
+        if stamp is None or stamp.seal is None or original is None:
+            return False
+        present = self._seal_of(name)
+        wanted = Seal.of(name, b"", original.attributes, original.deadline_us)
+        has_other_tags = present.tags not in (stamp.seal.tags, wanted.tags)
+        return has_other_tags or present.expiry not in (stamp.seal.expiry, wanted.expiry)
+
+    async def _was_reverted(self, name: Name, copy: File, stamp: Stamp) -> bool:
+        """Return whether an intact copy has replaced one that was sent later."""
+        if len(await self._target_past.events_of(name)) < 2:
+            return False
+        earlier = await self._target_past.last_copy(name, before=copy.version)
+        if earlier is None:
+            return False
+        _, replaced = earlier
+        is_comparable = replaced.source_id == stamp.source_id and replaced.scope == stamp.scope
+        is_older = stamp.checkpoint < replaced.checkpoint and stamp.original_version < replaced.original_version
+        return is_comparable and is_older
+
+    async def _was_unsealed_written(self, name: Name, copy: File) -> bool:
+        """Judge a copy from an earlier release by what that release never did."""
+        if not self._is_intact(name):
+            return True
+        if not await self._source_knows(name) and await self._source_past.is_known_after(0):
+            return True
+        earlier = {event.version for event in await self._target_past.events_of(name)} - {copy.version}
+        # Small files were always replaced, never edited in place.
+        return bool(earlier) and copy.size <= BLOCK_BYTES and await self._identity_of(name) in earlier
+
+    async def _was_deleted(self, name: Name) -> bool:
+        """Return whether somebody else deleted the copy of an original."""
+        original = self._originals.files[name]
+        if kind_of(name, original):
+            return False
+        complete = max(self._pair.ledger.complete, self._checkpoints.covering(name).complete)
+        had_arrived = original.version <= complete
+        events = await self._target_past.events_of(name)
+        if not events:
+            return had_arrived and not original.deadline_us and not await self._target_past.is_known_after(0)
+        last = events[-1]
+        if last.kind is not EventKind.DELETE or last.client == _LIFECYCLE or self._is_settled(name, last.version):
+            return False
+        return had_arrived or await self._has_outlived_its_copy(name, original)
+
+    async def _has_outlived_its_copy(self, name: Name, original: File) -> bool:
+        """Return whether an original has existed ever since it was copied, so that no sender deleted the copy."""
+        deleted = await self._target_past.last_copy(name)
+        if deleted is None:
+            return False
+        copy, stamp = deleted
+        if stamp.source_id != self._pair.source.cluster_id:
+            return False
+        if stamp.seal is not None and stamp.seal.name != Seal.of(name, b"", (), deadline_us=0).name:
+            return False
+        if stamp.original_version == original.version:
+            return True
+        events = await self._source_past.events_of(name)
+        if any(event.kind in _REMOVALS and event.version > stamp.original_version for event in events):
+            return False
+        if stamp.seal is None:
+            versions = await self._source_past.versions_of(name)
+            return any(looks_alike(version, copy, needs_date=True) for version in versions)
+        return await self._source_past.is_known_after(stamp.original_version)
+
+    async def _source_knows(self, name: Name) -> bool:
+        return name in self._originals.files or bool(await self._source_past.events_of(name))
+
+    async def _identity_of(self, name: Name) -> int:
+        found = await self._pair.target.listed(name, limit=1)
+        return found.get(name, self._copies.files[name]).identity

@@ -1,0 +1,72 @@
+"""Looks up what a cluster's history still knows. A short or disabled history yields less evidence, never an error."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from fileserver.backup.standby.reading import OUTDATED, Side
+from fileserver.backup.standby.stamps import Stamp
+from fileserver.client import BadRequestError
+from fileserver.client.session import expect
+from fileserver.model.answers import EventPage, VersionPage
+from fileserver.model.events import Event
+from fileserver.model.files import VERSION_MAX, File, Name
+from fileserver.model.queries import ListVersions, Log
+
+_UNKNOWN: Final = (*OUTDATED, BadRequestError)
+_VERSIONS_MAX: Final = 1000
+_MISSES_MAX: Final = 2000
+"""Each version costs a request. After this many without a stamp, only the newest one of each file is read."""
+
+
+class HistoryReader:
+    """The history of one side up to a version. It is read at most once, and only if needed."""
+
+    def __init__(self, side: Side, version: int) -> None:
+        self._side: Final = side
+        self._version: Final = version
+        self._events: dict[Name, list[Event]] | None = None
+        self._misses = 0
+
+    async def events_of(self, name: Name) -> list[Event]:
+        """Return the known changes of a file, oldest first."""
+        if self._events is None:
+            self._events = {}
+            with suppress(*_UNKNOWN):
+                pages = await self._side.session.call(Log(last=self._version, prefix=self._side.prefix))
+                for page in expect(list, pages):
+                    for event in expect(EventPage, page).events:
+                        self._events.setdefault(event.name, []).append(event)
+        return self._events.get(name, [])
+
+    async def is_known_after(self, version: int) -> bool:
+        """Return whether earlier calls of `events_of` included every change after a version."""
+        try:
+            await self._side.session.call(Log(version + 1, version + 1, self._side.prefix))
+        except _UNKNOWN:
+            return False
+        return True
+
+    async def versions_of(self, name: Name, before: int = VERSION_MAX) -> list[File]:
+        """Return the readable versions of a file without their content, newest first."""
+        try:
+            pages = await self._side.session.call(ListVersions(name, _VERSIONS_MAX, before))
+        except _UNKNOWN:
+            return []
+        versions = (version for page in expect(list, pages) for version in expect(VersionPage, page).versions)
+        return [version.file for version in versions if not version.is_deletion]
+
+    async def last_copy(self, name: Name, before: int = VERSION_MAX) -> tuple[File, Stamp] | None:
+        """Return the newest readable version of a file that carries a stamp."""
+        for file in await self.versions_of(name, before):
+            if not file.attributes:  # A copy has at least an mtime.
+                continue
+            with suppress(*_UNKNOWN):
+                found = await self._side.inventory(name, file.version)
+                if name in found.stamps:
+                    return found.files[name], found.stamps[name]
+            self._misses += 1
+            if self._misses > _MISSES_MAX:
+                break
+        return None

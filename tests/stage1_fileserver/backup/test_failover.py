@@ -1,0 +1,247 @@
+"""A copy that follows never destroys work that it didn't see happen."""
+
+import os
+import sqlite3
+import time
+from contextlib import closing
+from itertools import count
+
+import pytest
+
+from fileserver.backup.copying import Pass
+from fileserver.backup.progress import Silent
+from fileserver.backup.standby.comparing import Pair
+from fileserver.backup.standby.divergence import Diverged
+from fileserver.client import Client
+from fileserver.client.session import run
+from fileserver.model.commands import ANY_VERSION, Proposal, SetTags, Write
+from fileserver.testing import cluster
+from tests.support.relay import Relay
+from tests.support.standbys import cover_now, files_of, following
+
+pytestmark = pytest.mark.full
+LARGE = os.urandom(200_000)
+_FOLDERS = count()
+
+
+def _patch_and_keep_the_date(client, top):
+    attributes = client.info(top + "large").attributes
+    client.patch(top + "large", 100_000, "work")
+    client.set_attributes(top + "large", attributes)
+
+
+WORK = {
+    "create": lambda client, top: client.write(top + "new", "work"),
+    "overwrite": lambda client, top: client.write(top + "a", "work"),
+    "overwrite all": lambda client, top: [client.write(top + name, "work") for name in ("a", "b", "large")],
+    "append": lambda client, top: client.append(top + "a", "work"),
+    "rename": lambda client, top: client.rename(top + "a", top + "new"),
+    "copy": lambda client, top: client.copy(top + "a", top + "new"),
+    "delete": lambda client, top: client.delete(top + "a"),
+    "delete all": lambda client, top: client.delete_all(top),
+    "attributes": lambda client, top: client.set_attributes(top + "a", {"state": "paid"}),
+}
+SUBTLE_WORK = {
+    "patch": _patch_and_keep_the_date,
+    "touch": lambda client, top: client.touch(top + "a", 1000),
+    "tag": lambda client, top: run(client.session.call(Proposal((SetTags(f"{top}a".encode(), ANY_VERSION, b"a=b"),)))),
+}
+"""Only a sealed stamp reveals these."""
+ALL_WORK = WORK | SUBTLE_WORK
+
+
+@pytest.fixture(scope="module")
+def clusters():
+    with cluster() as main, cluster() as standby:
+        yield main, standby
+
+
+@pytest.fixture
+def source(clusters):
+    with Client(clusters[0].servers) as client:
+        yield client
+
+
+@pytest.fixture
+def target(clusters):
+    with Client(clusters[1].servers) as client:
+        yield client
+
+
+@pytest.fixture
+def top(source):
+    top = f"folder{next(_FOLDERS)}/"
+    for name, content in {"a": b"1", "b": LARGE[:1000], "large": LARGE}.items():
+        source.write(top + name, content)
+    return top
+
+
+def follow(source, target, top, *, deletes=True):
+    with following(source, target, top, deletes=deletes) as standby:
+        run(standby.step())
+        assert standby.problem is None
+
+
+def copy_once(source, target, top, *, deletes=True):
+    once = Pass(Pair(source.session, target.session, top.encode(), deletes=deletes), Silent())
+    run(once.compare())
+    assert not run(once.send())
+
+
+def copy_like_release_7(source, target, top):
+    for file in source.list(top):
+        date = source.info(file.path).modified.timestamp()
+        attributes = {"mtime": f"{date:.6f}", "quintet-source": source.status()["cluster_id"]}
+        target.write(file.path, source.read(file.path).content, attributes=attributes)
+
+
+def assert_refused_until_discarded(source, target, top, *, deletes=True):
+    version = target.status()["version"]
+    with pytest.raises(Diverged):
+        follow(source, target, top, deletes=deletes)
+    assert target.status()["version"] == version
+    copy_once(source, target, top)
+    source.write(top + "b", "later")
+    source.write(top + "new", "later")
+    follow(source, target, top, deletes=deletes)
+    assert files_of(target, top) == files_of(source, top)
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+@pytest.mark.parametrize("work", ALL_WORK)
+def test_work_while_the_copy_is_stopped(source, target, top, work, deletes):
+    follow(source, target, top, deletes=deletes)
+    ALL_WORK[work](target, top)
+    source.append(top + "a", "never copied")
+    assert_refused_until_discarded(source, target, top, deletes=deletes)
+
+
+@pytest.mark.parametrize("work", WORK)
+def test_work_in_a_standby_from_an_earlier_release(source, target, top, work):
+    copy_like_release_7(source, target, top)
+    WORK[work](target, top)
+    assert_refused_until_discarded(source, target, top)
+
+
+@pytest.mark.parametrize("fill", [follow, copy_like_release_7])
+@pytest.mark.parametrize("work", ALL_WORK)
+def test_the_same_work_in_the_source_is_copied(source, target, top, work, fill):
+    fill(source, target, top)
+    ALL_WORK[work](source, top)
+    follow(source, target, top)
+    source.write(top + "a", "again")
+    follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+@pytest.mark.parametrize("side", [0, 1])
+@pytest.mark.parametrize("work", ["create", "append", "delete", "touch"])
+def test_work_while_the_copy_is_cut_off(source, target, top, work, side):
+    clients = [source, target]
+    address = clients[side].session.servers.addresses[0]
+    with closing(Relay(address)) as relay, Client([relay.address]) as relayed:
+        clients[side] = relayed
+        with following(*clients, top) as standby:
+            cover_now(standby)
+            relay.lead_to(address)
+            ALL_WORK[work](target, top)
+            source.write(top + "a", "never copied")
+            files = files_of(target, top)
+            with pytest.raises(Diverged):
+                cover_now(standby)
+    assert files_of(target, top) == files
+
+
+def test_a_revert_is_work(source, target, top):
+    follow(source, target, top)
+    version = target.stat(top + "a").version
+    source.write(top + "a", "a mistake")
+    follow(source, target, top)
+    target.revert(top + "a", version)
+    assert_refused_until_discarded(source, target, top)
+
+
+def test_a_plain_copy_does_not_discard_work(source, target, top):
+    follow(source, target, top)
+    target.write(top + "new", "work")
+    source.write(top + "a", "2")
+    copy_once(source, target, top, deletes=False)
+    assert_refused_until_discarded(source, target, top)
+
+
+def test_equal_files_from_a_different_cluster(source, target, top):
+    with cluster() as third, Client(third.servers) as other:
+        copy_once(source, other, top)
+        copy_once(other, target, top)
+    assert_refused_until_discarded(source, target, top)
+
+
+def test_expiry_and_locks_are_not_work(source, target, top):
+    source.write(top + "session", "1", expires_in_seconds=1000)
+    follow(source, target, top)
+    source.touch(top + "session", 0)
+    target.touch(top + "session", 1)
+    while target.exists(top + "session"):
+        time.sleep(0.1)
+    with target.lock(top + "lock"):
+        follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_files_that_the_copy_has_seen_and_left_do_not_stop_the_next_start(source, target, top):
+    target.write(top + "before", "1")
+    with following(source, target, top, deletes=False) as standby:
+        cover_now(standby)
+        target.write(top + "meanwhile", "1")
+        for _ in range(3):
+            cover_now(standby)
+    follow(source, target, top, deletes=False)
+
+
+def test_a_folder_that_the_copy_has_renamed_is_not_work(source, target, top):
+    run(source.session.call_idempotent([Write(f"{top}old/{n}".encode(), b"1") for n in range(600)]))
+    follow(source, target, top)
+    source.rename_all(top + "old/", top + "new/")
+    follow(source, target, top)
+    source.write(top + "new/1", "2")
+    source.delete(top + "new/2")
+    source.write(top + "old/3", "2")
+    follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_a_wider_prefix_is_not_mistaken_for_deletions(source, target, top):
+    follow(source, target, top + "large")
+    follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_a_committed_transaction_is_not_rolled_back_without_delete(source, target, top, tmp_path):
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        database.executescript("pragma synchronous=off; create table t(a); begin; insert into t values (1)")
+        source.write(top + "db-journal", (tmp_path / "db-journal").read_bytes())
+        source.write(top + "a-journal", "not SQLite's")
+        follow(source, target, top, deletes=False)
+        database.commit()
+    source.write(top + "db", (tmp_path / "db").read_bytes())
+    source.delete(top + "db-journal")
+    source.delete(top + "a-journal")
+    for _ in range(2):
+        follow(source, target, top, deletes=False)
+    for name in ("db", "db-journal"):
+        (tmp_path / name).write_bytes(target.read(top + name).content)
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        assert database.execute("select a from t").fetchall() == [(1,)]
+    assert target.read(top + "a-journal").content == b"not SQLite's"
+
+
+@pytest.mark.parametrize(("files", "size"), [(1100, 10), (2, 5 << 20)])
+def test_rotated_files_fit_into_the_quota(clusters, source, target, top, files, size):
+    top += "exports/"
+    with Client(clusters[1].servers, auth=clusters[1].operator) as operator:
+        operator.users.set_quota(top, bytes_max=files * size * 3 // 2)
+    for day in ("monday", "tuesday"):
+        source.delete_all(top)
+        run(source.session.call_idempotent([Write(f"{top}{day}/{n}".encode(), os.urandom(size)) for n in range(files)]))
+        follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
