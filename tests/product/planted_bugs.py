@@ -96,7 +96,7 @@ BUGS = {
         "store/commands/commit.py", "if file := table.get(name):", "if file := None:"),
     "swapped-copy-empties-the-cluster": Bug("c40d65dc", "copies", "never came|has to stop",
         "backup/standby/comparing.py", "if count < len(foreign):", "if False:"),
-    "returning-copy-undoes-a-failover": Bug("e2a12859", "copies,costly", "after a failover",
+    "returning-copy-undoes-a-failover": Bug("0cc2b504", "copies,costly", "after a failover",
         "backup/standby/following.py", "await review.refuse_divergence()", "pass"),
     "put-deletes-a-lock": Bug("17bc58e0", "folders,locks", "^put.*a lock",
         "client/sync/put.py", "refused = self._refused(tree)", _DELETE_LOCKS + "refused = self._refused(tree)"),
