@@ -597,7 +597,8 @@ class Transport:
             try:
                 await self._heed_end(theirs, is_trusted=self._is_fellow(theirs))
             except _RefusedError as why:
-                self.copies.note(theirs, link.remote, self._home_of(sender))
+                if theirs.cluster_id != self.identity.cluster_id:  # A member that a drill has misled is no copy.
+                    self.copies.note(theirs, link.remote, self._home_of(sender))
                 return turn_away(theirs, self._hello(), str(why))
         return None
 

@@ -79,6 +79,18 @@ class Site:
         await self.boot(self.copies[-1])
         await self.boot(self.originals[server_id])
 
+    async def mislead(self, server_id):
+        """Let a server pass on the news of a drill that it has taken for real, and then undo its end."""
+        member = self.originals[server_id]
+        origin = self.random.choice([*member.peers])
+        member.transport.copies.recovery = Recovery(PRODUCTION, origin, trio.current_time())
+        member.transport.ended.set()
+        member.transport.set_cluster_id(PRODUCTION, [PRODUCTION])
+        await trio.sleep(SETTLE_SECONDS)
+        await member.stop()
+        member.transport.copies.recovery = None
+        await self.boot(member)
+
     async def restart(self, server_id):
         """Restart random servers and copies while one server is down."""
         original = self.originals[server_id]
@@ -116,6 +128,7 @@ async def run_randomly(nursery, seed):
     site = Site(nursery, seed)
     await site.found()
     steps = [site.clone, site.drill, site.drill_during_restart, site.restart, site.restart, site.move]
+    steps += [site.mislead]
     for step in site.random.choices(steps, k=6):
         await step(site.random.choice(IDS))
         await site.check_unharmed()
