@@ -133,6 +133,8 @@ async def open_member(
     )
     store, storage, node = await recover(config, server_id, directory, make_node)
     stack.callback(storage.close)
+    # A server that has lost its disk may know only the members of long ago.
+    transport.is_quorum = lambda ids: not node.raft.may_have_forgotten and node.raft.configuration.is_quorum(ids)
     options = _blob_options(config)
     blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
     blobs = BlobStore(blob_directory, store, node, options, runtime, _log_event)

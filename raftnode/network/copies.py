@@ -129,7 +129,7 @@ class Copies:
             return False
         if original is None or original.process == theirs.process:
             return False
-        return _is_member(original, peer.server_id, theirs if theirs.cluster_id else ours)
+        return is_member(original, peer.server_id, theirs if theirs.cluster_id else ours)
 
     async def may_be_drill(
         self, theirs: Hello, ours: Hello, peer: Peer, home: Address | None, probe: Probe, *, is_trusted: bool
@@ -146,7 +146,7 @@ class Copies:
             original = None if home is None else await probe(home)
         except trio.TooSlowError:
             original = None
-        if original is not None and _is_member(original, peer.server_id, ours):
+        if original is not None and is_member(original, peer.server_id, ours):
             if theirs.cluster_id != ours.cluster_id:
                 self.drills.add(drill)
                 self.changed.set()
@@ -163,7 +163,7 @@ class Copies:
         return trio.current_time() < peer.left_at + _RESTART_SECONDS
 
 
-def _is_member(answer: Hello, server_id: int, fellow: Hello) -> bool:
+def is_member(answer: Hello, server_id: int, fellow: Hello) -> bool:
     """Return whether a probe was answered by a working server with this id, in the same cluster as ``fellow``."""
     is_same_cluster = answer.cluster == fellow.cluster and answer.cluster_id == fellow.cluster_id
     return is_same_cluster and answer.server_id == server_id and not answer.is_copy and not ends(answer, answer)

@@ -36,7 +36,7 @@ import trio
 
 from raftnode.buffers import Chunk
 from raftnode.network.address_book import AddressBook
-from raftnode.network.copies import REPORT_SECONDS, Copies, Recovery
+from raftnode.network.copies import REPORT_SECONDS, Copies, Recovery, is_member
 from raftnode.network.frames import BadFrame, FrameDecoder
 from raftnode.network.handshake import (
     DIRECTIONS_VERSION,
@@ -70,6 +70,7 @@ _PROBE_SECONDS = 2
 """Well below the timeout of the handshake that waits for the probe."""
 _COPY = "server {} is a copy that was started while the original was running: stop it, and move its directory away"
 _DRILL = "`recover` seems to have run on a copy of a server that is still a member, so the original cluster carries on"
+_FORK = "a majority of the members doesn't know this server: it was added just now, or to a copy of the cluster"
 
 
 class _RefusedError(Exception):
@@ -102,6 +103,8 @@ class Transport:
     """Called when a connection to or from a peer was lost: up to twice if the peer went down."""
     on_refused_as_removed: Callable[[int], None] = _ignore
     """Called when a peer knows of a later change of the members, and says that this server isn't one any more."""
+    is_quorum: Callable[[set[int]], bool] | None = None
+    """Returns whether these servers certainly form a majority. Without it, any later member is accepted."""
     before_receive: Callable[[], Awaitable[None]] | None = None
     """Awaited each time before receiving. While it waits nothing is received, and senders experience back-pressure."""
     keep_for_absent: bool = False
@@ -315,9 +318,11 @@ class Transport:
             return peer_address(peer.addresses)
         return self.peers.get(server_id)
 
-    async def _probe(self, address: Address) -> Hello | None:
+    async def _probe(self, address: Address, members_index: int = 0) -> Hello | None:
         """Ask who is at an address, without disturbing that server's connections. Raises trio.TooSlowError."""
         question = attrs.evolve(self._hello(), recipient=NOBODY, is_guess=1, ended_clusters="")
+        if members_index:  # An answer reveals no later index than the question has.
+            question = attrs.evolve(question, members_index=members_index)
         with trio.fail_after(_PROBE_SECONDS), suppress(OSError, BadFrame, BadHello):
             link = await self.network.dial(address)
             with closing(link):
@@ -337,6 +342,29 @@ class Transport:
         if peer is None or theirs.recipient == NOBODY:  # Probes mustn't cause further probes.
             return False
         return await self.copies.is_clone(theirs, ours, peer, self._home_of(peer.server_id), self._probe)
+
+    async def _is_from_fork(self, theirs: Hello) -> bool:
+        """Return whether an unknown server claims a change of the members that this cluster hasn't committed.
+
+        Every majority includes a server that knows of a committed change. Unlike the presence of a leader, this can
+        also be checked during an election or right after a restart. The change may still commit, so nothing is saved.
+        """
+        ours = self.identity
+        is_later_member = theirs.server_id not in self._peers and is_ahead(theirs, ours)
+        if self.is_quorum is None or not is_later_member or not ours.cluster_id:
+            return False
+        unaware = {ours.server_id}
+
+        async def ask(server_id: int, home: Address) -> None:
+            with suppress(trio.TooSlowError):
+                answer = await self._probe(home, theirs.members_index)
+                if answer is not None and is_member(answer, server_id, ours) and not is_ahead(answer, ours):
+                    unaware.add(server_id)
+
+        async with trio.open_nursery() as nursery:
+            for server_id, address in self.peers.items():
+                nursery.start_soon(ask, server_id, self._home_of(server_id) or address)
+        return self.is_quorum(unaware)
 
     def _refuse_copies(self, theirs: Hello, *, is_trusted: bool) -> None:
         """Raise an error if an answer shows that either side is a copy, and isolate this server if it is the one."""
@@ -467,8 +495,8 @@ class Transport:
                     self._book.hear(peer.server_id, peer_address(theirs.directions), source=theirs.server_id)
                 if is_guess and 0 != theirs.cluster_id != self.identity.cluster_id != 0:
                     raise OSError(f"another cluster has the address {address}")
-                if theirs.refusal == _DRILL:
-                    raise _RefusedError(_DRILL)
+                if theirs.refusal in (_DRILL, _FORK):
+                    raise _RefusedError(theirs.refusal)
                 if refusal := refusal_reason(theirs, self.identity, {peer.server_id}):
                     raise _RefusedError(refusal)
                 if theirs.refusal:  # Versions and clusters agree, so it doesn't count this server as a member.
@@ -600,6 +628,8 @@ class Transport:
                 if theirs.cluster_id != self.identity.cluster_id:  # A member that a drill has misled is no copy.
                     self.copies.note(theirs, link.remote, self._home_of(sender))
                 return turn_away(theirs, self._hello(), str(why))
+        if await self._is_from_fork(theirs):
+            return turn_away(theirs, self._hello(), _FORK)
         return None
 
     def _why_refused(self, theirs: Hello) -> str | None:

@@ -36,6 +36,7 @@ class Site:
         addresses = json.dumps({"peer": str(announced or address)})
         hello = Hello(cluster="demo", cluster_id=PRODUCTION, server_id=server_id, addresses=addresses)
         options = {"identity": attrs.evolve(hello, **fields), "copies": Copies(recovery=recovery)}
+        options["is_quorum"] = lambda ids: len(ids) > len(IDS) / 2
         return Member(server_id, without(self.addresses, server_id), self.network.host(address.host), address, options)
 
     def recovered(self, origin, server_id=None, address=None):
@@ -91,6 +92,16 @@ class Site:
         member.transport.copies.recovery = None
         await self.boot(member)
 
+    async def fork(self, server_id):
+        """Run a server that was added to a cloned majority, while an original restarts."""
+        added = self.machine(8, self.new_address(), members_index=50)
+        self.copies.append(added)
+        await self.originals[server_id].stop()
+        await self.boot(added)
+        await self.boot(self.originals[server_id])
+        await self.check_unharmed()
+        await self.copies.pop().stop()
+
     async def restart(self, server_id):
         """Restart random servers and copies while one server is down."""
         original = self.originals[server_id]
@@ -128,7 +139,7 @@ async def run_randomly(nursery, seed):
     site = Site(nursery, seed)
     await site.found()
     steps = [site.clone, site.drill, site.drill_during_restart, site.restart, site.restart, site.move]
-    steps += [site.mislead]
+    steps += [site.mislead, site.fork]
     for step in site.random.choices(steps, k=6):
         await step(site.random.choice(IDS))
         await site.check_unharmed()
@@ -185,3 +196,13 @@ async def test_a_drill_of_an_older_release_is_ignored_during_a_restart(nursery, 
     await site.originals[1].stop()
     await site.boot(site.machine(1, site.new_address(), cluster_id=9, ended_clusters=str(PRODUCTION)))
     await site.check_unharmed()
+
+
+@pytest.mark.parametrize("witnesses", [(), (2,)])
+async def test_a_server_that_has_missed_a_change_accepts_the_new_member(nursery, autojump_clock, witnesses):
+    site = Site(nursery)
+    informed = [site.machine(each, site.addresses[each], members_index=40) for each in witnesses]
+    added = site.machine(8, site.new_address(), members_index=50)
+    await site.boot(*informed, site.machine(1, site.addresses[1]), added)
+    connected = added.transport.connected
+    assert 1 in connected
