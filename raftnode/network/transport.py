@@ -651,6 +651,10 @@ class Transport:
         is_descendant = ends(theirs, ours) or theirs.recovered_cluster == ours.cluster_id
         if is_descendant or self.ended.is_set():
             return False
+        # The survivor of a second founding is missing from the new cluster, so no member can be running in its place.
+        namesake = self._peers.get(theirs.server_id)
+        if namesake is not None and namesake.is_connected and namesake.cluster_id == ours.cluster_id:
+            return False
         return supersedes(theirs, ours) and not self._is_astray(theirs)
 
     def _is_astray(self, theirs: Hello) -> bool:

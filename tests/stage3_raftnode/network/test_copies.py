@@ -102,6 +102,12 @@ class Site:
         await self.check_unharmed()
         await self.copies.pop().stop()
 
+    async def boot_abandoned(self, server_id):
+        """Run a machine of an older cluster that had the same name and addresses."""
+        old = self.machine(server_id, self.new_address(), announced=self.addresses[server_id], cluster_id=9)
+        await self.boot(old)
+        await old.stop()
+
     async def restart(self, server_id):
         """Restart random servers and copies while one server is down."""
         original = self.originals[server_id]
@@ -139,7 +145,7 @@ async def run_randomly(nursery, seed):
     site = Site(nursery, seed)
     await site.found()
     steps = [site.clone, site.drill, site.drill_during_restart, site.restart, site.restart, site.move]
-    steps += [site.mislead, site.fork]
+    steps += [site.mislead, site.fork, site.boot_abandoned]
     for step in site.random.choices(steps, k=6):
         await step(site.random.choice(IDS))
         await site.check_unharmed()
