@@ -90,6 +90,8 @@ class Review:
         if not await self._is_standby():
             return
         extra = self._copies.files.keys() - self._originals.files.keys()
+        if lost := await self._lost_by_source(self._differing | extra):
+            raise Diverged(f"the source has lost a version of {lost.decode()}, and may have been rolled back", lost)
         for name in sorted(self._differing | extra):
             if name in self._copies.files:
                 if await self._was_written(name):
@@ -130,6 +132,26 @@ class Review:
     def _is_source_behind(self) -> bool:
         prefixes = (max(prefix, self._pair.prefix, key=len) for prefix in self._checkpoints.by_prefix)
         return any(self._checkpoints.covering(prefix).complete > self._originals.version for prefix in prefixes)
+
+    async def _lost_by_source(self, names: set[Name]) -> Name | None:
+        """Return a file that reveals a rollback, even if the source has since reused the version numbers.
+
+        A rollback loses the newest changes, so the newest copy suffices. Copies with older checkpoints prove nothing:
+        they may remain from a rollback that the operator has already dealt with.
+        """
+        versions = {}
+        for name in names & self._copies.stamps.keys():
+            stamp = self._copies.stamps[name]
+            is_latest = stamp.checkpoint == self._checkpoints.covering(name)
+            is_copied_back = self._copies.files[name].version <= self._copied_back.covering(name).complete
+            if stamp.original_version and is_latest and not is_copied_back and self._is_intact(name):
+                versions[stamp.original_version] = name
+        if not versions:
+            return None
+        version, name = max(versions.items())
+        if await self._source_past.contradicts(name, version, self._copies.files[name]):
+            return name
+        return None
 
     async def _is_standby(self) -> bool:
         if self._copies.stamps or self._pair.has_followed:

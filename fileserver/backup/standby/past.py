@@ -48,6 +48,17 @@ class HistoryReader:
             return False
         return True
 
+    async def contradicts(self, name: Name, version: int, copy: File) -> bool:
+        """Return whether the history proves that a version of a file never existed, or differed from its copy."""
+        with suppress(*_UNKNOWN):
+            found = await self._side.inventory(name, version)
+            return not found.lost and found.files[name].content != copy.content
+        try:
+            pages = await self._side.session.call(Log(version, version, self._side.prefix))
+        except _UNKNOWN:
+            return False
+        return all(event.name != name for page in expect(list, pages) for event in expect(EventPage, page).events)
+
     async def versions_of(self, name: Name, before: int = VERSION_MAX) -> list[File]:
         """Return the readable versions of a file without their content, newest first."""
         try:

@@ -292,8 +292,7 @@ class Sender:
             if streamed := [step for step in steps if step.is_streamed]:
                 version = await self._stream(plain, streamed)
             else:
-                proposal = Proposal(plain, is_transaction=True)
-                version = expect(int, await self._target.session.call(proposal))
+                version = await self._propose(plain)
         except BadRequestError as error:
             if not error.name:
                 error.args = (f"{await self._refused_in(steps, error)}: {error}",)
@@ -337,6 +336,14 @@ class Sender:
                 ledger.recorded = checkpoint.accepted
             elif step.name == ledger.carrier:
                 ledger.recorded = 0
+
+    async def _propose(self, plain: tuple[Command, ...]) -> int:
+        proposal = Proposal(plain, is_transaction=True)
+        is_by_prefix = any(isinstance(command, commands.RenameAll | commands.DeleteAll) for command in plain)
+        if is_by_prefix and self._before_commit is not None:
+            # These commands check no versions, so a silent retry would also hit files written during the outage.
+            return expect(int, await self._target.session.call_without_retry(proposal))
+        return expect(int, await self._target.session.call(proposal))
 
     async def _stream(self, plain: Sequence[Command], streamed: Sequence[FilePlan]) -> int:
         with await self._target.session.upload([*plain, *streamed[0].commands], None) as upload:

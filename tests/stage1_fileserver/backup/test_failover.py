@@ -1,6 +1,7 @@
 """A copy that follows never destroys work that it didn't see happen."""
 
 import os
+import shutil
 import sqlite3
 import time
 from contextlib import closing
@@ -14,7 +15,8 @@ from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.divergence import Diverged
 from fileserver.client import Client
 from fileserver.client.session import run
-from fileserver.model.commands import ANY_VERSION, Proposal, SetTags, Write
+from fileserver.model.commands import ANY_VERSION, Proposal, SetLifecycle, SetTags, Write
+from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.testing import cluster
 from tests.support.relay import Relay
 from tests.support.standbys import cover_now, files_of, following
@@ -186,6 +188,68 @@ def test_expiry_and_locks_are_not_work(source, target, top):
     with target.lock(top + "lock"):
         follow(source, target, top)
     assert files_of(target, top) == files_of(source, top)
+
+
+def test_a_deletion_by_a_lifecycle_rule_is_not_work(clusters, source, target, top):
+    follow(source, target, top)
+    rules = encode_lifecycle([LifecycleRule("old", prefix="a", date_us=1)])
+    with Client(clusters[1].servers, auth=clusters[1].operator) as operator:
+        run(operator.session.call(Proposal((SetLifecycle(top.encode(), rules),))))
+        while target.exists(top + "a"):
+            time.sleep(0.1)
+        run(operator.session.call(Proposal((SetLifecycle(top.encode(), b""),))))
+    follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_a_purge_is_not_a_rollback(clusters, source, target, top):
+    follow(source, target, top)
+    source.delete(top + "large")
+    with Client(clusters[0].servers, auth=clusters[0].operator) as operator:
+        operator.purge(top + "large")
+    follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+@pytest.mark.parametrize("later_writes", ["", "bbb", "a", "aaa"])
+def test_a_source_that_was_rolled_back(target, top, later_writes, tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    with cluster() as main, Client(main.servers) as source:
+        (directory,) = tmp_path.iterdir()
+        source.write(top + "a", "old")
+        main.stop()
+        shutil.copytree(directory, tmp_path / "image")
+        main.restart()
+        source.write(top + "a", "only in the standby")
+        follow(source, target, top)
+        main.stop()
+        shutil.rmtree(directory)
+        (tmp_path / "image").rename(directory)
+        main.restart()
+        for name in later_writes:
+            source.write(top + name, "after the rollback")
+        assert_refused_until_discarded(source, target, top)
+
+
+def test_a_folder_is_not_deleted_by_a_retry(source, target, top):
+    class FailOverAtDeletion(bytearray):
+        def __iadd__(self, request):
+            if b"delete-all" in request and not target.exists(top + "old/work"):
+                target.write(top + "old/work", "work")
+                relay.lead_to(address)
+                raise ConnectionResetError
+            return self
+
+    run(source.session.call_idempotent([Write(f"{top}old/{n}".encode(), b"1") for n in range(1100)]))
+    address = target.session.servers.addresses[0]
+    with closing(Relay(address)) as relay, Client([relay.address]) as relayed:
+        relay.sent = FailOverAtDeletion()
+        with following(source, relayed, top) as standby:
+            cover_now(standby)
+            source.delete_all(top + "old/")
+            with pytest.raises(Diverged):
+                cover_now(standby)
+    assert target.exists(top + "old/work")
 
 
 def test_files_that_the_copy_has_seen_and_left_do_not_stop_the_next_start(source, target, top):
