@@ -94,7 +94,7 @@ class Review:
             raise Diverged(f"the source has lost a version of {lost.decode()}, and may have been rolled back", lost)
         for name in sorted(self._differing | extra):
             if name in self._copies.files:
-                if await self._was_written(name):
+                if await self._was_written(name) and not await self._was_copied_back(name):
                     raise Diverged(f"others changed {name.decode()} in the standby while the copy was away", name)
             elif await self._was_deleted(name):
                 raise Diverged(f"others deleted {name.decode()} from the standby while the copy was away", name)
@@ -197,6 +197,15 @@ class Review:
             is_renamed = await self._identity_of(name) != copy.version
             return not (is_renamed and await self._source_knows(name))
         return await self._was_reverted(name, copy, stamp)
+
+    async def _was_copied_back(self, name: Name) -> bool:
+        """Return whether the source received this version. Programs there may have overwritten its stamp since."""
+        received = await self._source_past.last_copy(name)
+        if received is None or self._was_amended(name):
+            return False
+        _, stamp = received
+        is_from_target = stamp.source_id == self._pair.target.cluster_id
+        return is_from_target and stamp.original_version == self._copies.files[name].version
 
     def _was_amended(self, name: Name) -> bool:
         """Return whether a copy's tags or expiry match neither its stamp nor its original. These take no version."""

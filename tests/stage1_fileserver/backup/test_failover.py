@@ -163,6 +163,25 @@ def test_a_revert_is_work(source, target, top):
     assert_refused_until_discarded(source, target, top)
 
 
+@pytest.mark.parametrize("later_work", ["overwrite all", "append", "rename", "delete all"])
+def test_programs_resume_before_the_copy_after_switching_back(source, target, top, later_work):
+    follow(source, target, top)
+    target.write(top + "a", "during the failover")
+    target.delete(top + "b")
+    follow(target, source, top)
+    WORK[later_work](source, top)
+    follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_work_after_switching_back(source, target, top):
+    follow(source, target, top)
+    target.write(top + "a", "during the failover")
+    follow(target, source, top)
+    target.write(top + "a", "too late")
+    assert_refused_until_discarded(source, target, top)
+
+
 def test_a_plain_copy_does_not_discard_work(source, target, top):
     follow(source, target, top)
     target.write(top + "new", "work")
