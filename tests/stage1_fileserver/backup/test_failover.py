@@ -154,6 +154,14 @@ def test_work_while_the_copy_is_cut_off(source, target, top, work, side):
     assert files_of(target, top) == files
 
 
+def test_a_counter_is_work_only_in_the_standby(source, target, top):
+    for _ in range(3):
+        source.increment(top + "counter", expires_in_seconds=1000)
+        follow(source, target, top)
+    target.increment(top + "counter")
+    assert_refused_until_discarded(source, target, top)
+
+
 def test_a_revert_is_work(source, target, top):
     follow(source, target, top)
     version = target.stat(top + "a").version
