@@ -5,6 +5,7 @@ import io
 import mmap
 import random
 import tracemalloc
+from contextlib import nullcontext
 
 import pytest
 
@@ -49,7 +50,8 @@ class Pipe:
 def test_content_goes_from_the_position_of_a_file_to_its_end(client, size):
     source, target = io.BytesIO(b"skipped" + LARGE[:size]), io.BytesIO()
     source.seek(7)
-    version = client.write("sized", source, expires_in_seconds=1000)
+    with pytest.warns(UserWarning, match="seek") if size == 0 else nullcontext():
+        version = client.write("sized", source, expires_in_seconds=1000)
     file = client.read_into("sized", target)
     assert target.getvalue() == LARGE[:size]
     assert (file.version, file.size_bytes, file.content) == (version, size, b"")
