@@ -114,7 +114,7 @@ def test_users_and_quotas_are_shown_as_text(browser: Browser, aged: AgedCluster)
     with signed_in(browser, aged, UPGRADED, "root", aged.token) as page:
         page.get_by_role("link", name="Admin").click()
         expect(rows_of(page, "Users").first).to_contain_text(f"{MARKUP}write {MARKUP}50 requests/sset ")
-        expect(rows_of(page, "Users").filter(has_text="root")).to_contain_text("set at an unknown date")
+        expect(rows_of(page, "Users").filter(has_text="root")).to_contain_text(re.compile(r"set .*\b20\d\d\b"))
         expect(rows_of(page, "Quotas")).to_have_text([re.compile(f"{MARKUP}5 bytes of 2.0 .*B1")])
         expect(page.locator("main img")).to_have_count(0)
 

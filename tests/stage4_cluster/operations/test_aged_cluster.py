@@ -7,6 +7,7 @@ restart servers come last, since that changes how a server has come by its state
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import ssl
 from contextlib import closing
@@ -75,7 +76,7 @@ async def test_users_and_limits(aged: AgedCluster, server: int, tmp_path: Path) 
     assert "quota" in aged.run(server, f"{write}b x").stderr
     assert aged.fs(server, "users key anna")
     aged.fs(server, "users remove anna")
-    assert aged.fs(server, "users") == "root admin ''\nroot token set unknown\n"
+    assert re.fullmatch(r"root admin ''\nroot token set [\d-]+T[\d:.]+Z\n", aged.fs(server, "users"))
 
 
 @each_server
