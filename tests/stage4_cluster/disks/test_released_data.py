@@ -263,6 +263,9 @@ async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_rele
     done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "all/latest")
     assert done.returncode == 0, done.stderr
     assert "1 secret key" in done.stdout
+    (tmp_path / "token").write_text(tokens[1])
+    users = run_program("fs", "--servers", address, "--user", "root", "--token-file", tmp_path / "token", "users")
+    assert ("root token set unknown" in users.stdout) == (release == "release_0_5")
     for port in (cluster.port(1), restored.port(1)):
         for token in tokens:
             with Client(f"127.0.0.1:{port}", auth=("root", token)) as client:
