@@ -90,6 +90,8 @@ spec:
           volumeMounts: # A bind of the mount itself, as with subPath, would stay dead after a restart.
             - {name: volume, mountPath: /volume, mountPropagation: HostToContainer}
       volumes:
-        - {name: volume, emptyDir: {}}
+        # Keep `medium: Memory`. The kubelet cleans up an ordinary emptyDir by deleting recursively, and after an outage
+        # it may do so while the sidecar still runs. That would enter the mount, and delete the files in the cluster.
+        - {name: volume, emptyDir: {medium: Memory}}
         - {name: spool, emptyDir: {}}
         - {name: login, secret: {secretName: shop-quintet}}
