@@ -64,17 +64,22 @@ def _with_slots(
     """Return a class like ``declared`` with a slot for each field, and a `_Pending` for each of ``generated``."""
 
     def complete() -> None:
+        # attrs modifies the class that it gets, and several threads can be here at once, so each uses its own copy.
+        # A lock would be worse: a fork could inherit it while it is held.
+        copy = type(declared.__name__, declared.__bases__, namespace)
         # The methods from attrs refer to fields by name and never to their class, so another class can use them.
-        for name, member in vars(define(declared)).items():
+        for name, member in vars(define(copy)).items():
             if name in generated or name not in vars(built):
                 setattr(built, name, member)
 
     inherited = _FIELDS.get(declared.__bases__[0], {})
-    members = {name: each for name, each in vars(declared).items() if name not in ("__dict__", "__weakref__")}
+    namespace = {name: each for name, each in vars(declared).items() if name not in ("__dict__", "__weakref__")}
+    namespace["__qualname__"] = declared.__qualname__
+    namespace["__annotations__"] = declared.__annotations__
+    members = dict(namespace)
     fields = {name: members.pop(name, attrs.NOTHING) for name in declared.__annotations__}
     members |= {name: _Pending(complete) for name in generated}
     members["__slots__"] = (*(name for name in fields if name not in inherited), *other_slots)
-    members["__qualname__"] = declared.__qualname__
     built: Any = type(declared.__name__, declared.__bases__, members)
     _FIELDS[built] = inherited | fields
     return cast("type[T]", built)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from types import ModuleType
 from typing import get_args
 
@@ -13,6 +14,7 @@ from fileserver.model.errors import NOT_FOUND, Invalid, NotApplied, Reason, inva
 from fileserver.model.files import File
 from fileserver.model.names import stored_name
 from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.values import value
 
 
 def test_messages_contain_their_details() -> None:
@@ -61,3 +63,27 @@ def test_a_tag_belongs_to_one_command() -> None:
 )
 def test_characters_that_names_cannot_contain_are_escaped(name: bytes, stored: bytes) -> None:
     assert stored_name(name) == stored
+
+
+def test_threads_may_use_a_type_for_the_first_time_together():
+    """Let a second thread complete the type while attrs, in the first, is reading the class's members."""
+
+    class Intruder:
+        is_armed = False
+
+        @property
+        def __class__(self):
+            if self.is_armed:
+                self.is_armed = False
+                with ThreadPoolExecutor() as pool:
+                    pool.submit(Point, 2).result()
+            return Intruder
+
+    @value
+    class Point:
+        x: int
+        intruder = Intruder()
+
+    Point.intruder.is_armed = True
+    assert Point(1).x == 1
+    assert not Point.intruder.is_armed
