@@ -71,7 +71,7 @@ class Plan(NamedTuple):
     permanent: list[Name]
     """The deleted files that come back without an expiry."""
     suits_store: bool
-    """Whether `RevertAll` would treat every expiry correctly."""
+    """Whether `RevertAll` would treat every expiry and every kind of file correctly."""
 
     def log_warnings(self) -> None:
         """Tell the user of a Python client what the number of reverted files doesn't."""
@@ -88,7 +88,7 @@ async def revert_all(
     is_partial = skips_unknown or bool(exclusions.patterns)
     instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
     await refuse_clash(session, prefix[: prefix.rfind(b"/") + 1], instant.version)
-    is_whole = not (exclusions.patterns or instant.unknown) and KINDS == (LOCK,)  # The store skips no other kind.
+    is_whole = not (exclusions.patterns or instant.unknown)
     plan = await compare(session, prefix, instant.version, exclusions, skips_unknown=skips_unknown)
     if is_whole and plan.suits_store:
         try:
@@ -150,6 +150,8 @@ async def compare(
         suits_store = removals.expired <= removals.with_ttl  # Otherwise some expired before the upgrade.
     else:
         suits_store = not removals.expired and not now.has_expiring_files()
+    if KINDS != (LOCK,):  # The store skips no other kind.
+        suits_store = False
     return Plan(changed, then.unknown, sorted(removals.expired), sorted(permanent), suits_store)
 
 
