@@ -130,11 +130,10 @@ def test_the_example_of_a_field(source: Path, tmp_path: Path) -> None:
 def test_the_example_of_a_check_passes_only_in_the_open_version(source: Path, tmp_path: Path, version: int) -> None:
     (check,), commit = examples_in("Adding a check"), source / "store/commands/commit.py"
     insert(commit, "from fileserver.store.refused", "from fileserver.model.errors import DENIED")
-    insert(commit, "from fileserver.store.refused", f"from fileserver.model.versions import VERSION_{version}")
     insert(
         commit,
         "        kept: Sequence[FileChange] = ()",
-        check.replace(f"VERSION_{SUPPORTED_VERSION}", f"VERSION_{version}"),
+        check.replace(f"VERSION_{SUPPORTED_VERSION}", str(version)),
     )
     done = run_tests(tmp_path, REPLAY)
     is_caught = "AssertionError: only the open cluster version may change" in done.stdout

@@ -17,7 +17,7 @@ PROGRESS = "statemachine/roles/leader/progress.py"
 MISTAKES = [
     (rules.EXPIRY, 1, gaps.TABLE, "(clock_us + 1,)", "(clock_us,)"),
     (rules.VERSIONS, 1, gaps.HANDLERS, "file is not None or version != 0", "version != 0"),
-    (rules.APPENDING, 1, gaps.HANDLERS, "file.attributes if file else ()).version", "()).version"),
+    (rules.APPENDING, 1, gaps.HANDLERS, "attributes = file.attributes if file else ()", "attributes = ()"),
     (rules.MAJORITY, 2, "statemachine/interface/configuration.py", "(servers)) > len", "(servers)) >= len"),
     (rules.UP_TO_DATE, 2, gaps.ROLE, ") >= (log.last_term", ") > (log.last_term"),
     (rules.TIMER, 2, gaps.ROLE, "            raft.election_timer.draw(raft.now_us)\n", ""),

@@ -160,7 +160,8 @@ def hello_examples() -> list[bytes]:
         Hello(cluster="", server_id=0, highest_version=100),
     )
     first_release = cbor2.dumps(["raftnode", 8, "demo", 2, 77, 0])
-    later = cbor2.dumps(["raftnode", 13, "demo", 2, 77, 0, "", 9, "", 0, 3, 2, "0.3.0", 1, "5", 0, "", b"new", 1.5])
+    known_fields = cbor2.loads(encode_hello(Hello(cluster="demo", server_id=2, highest_version=13)))
+    later = cbor2.dumps([*known_fields, b"new", 1.5])
     return [*map(encode_hello, hellos), first_release, later]
 
 
