@@ -85,7 +85,7 @@ CONDITIONS = (
     Conditions(
         10,
         f"{_ONLY_PLAIN} memcached=10 big=1 clients=1 think-us=1000000 weights=1,0,0,0,0,0,0",
-        ("_staged", "STAGING_LOST", "proposal.staged"),
+        ("expired_stagings", "_staged", "STAGING_LOST", "proposal.staged"),
     ),
     Conditions(20, f"{_THREE} faults=pause,partition insistent=1 patience-us=1000000 clients=4", ("number < last",)),
     Conditions(15, f"{_THREE} delay-us-max=50000 keepers=6 clients=4 folders=0.6 files=1", ("_ends_lifecycle",)),
