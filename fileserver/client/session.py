@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 
 from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Channel, Driver, Flag, Task, run
-from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.failures import CertificateRefusedError, NoConnectionError
 from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in, status_in, versions_in
 from fileserver.client.core.pipelining import EagerSession, PipeliningSession
-from fileserver.client.core.servers import Auth, KnownServers
+from fileserver.client.core.servers import Auth, KnownServers, RenewableAuth
 from fileserver.client.core.session import Retry, Session
 from fileserver.client.core.uploads import Upload
 from fileserver.client.drivers.blocking import BlockingDriver
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 __all__ = [
     "Auth",
     "BlockingDriver",
+    "CertificateRefusedError",
     "Channel",
     "Download",
     "Driver",
@@ -38,6 +39,7 @@ __all__ = [
     "KnownServers",
     "NoConnectionError",
     "PipeliningSession",
+    "RenewableAuth",
     "Reply",
     "Retry",
     "Session",

@@ -39,6 +39,14 @@ class Login(NamedTuple):
         """All addresses that the login has."""
         return tuple(dict.fromkeys((*self.named, *self.members)))
 
+    def renews(self, old: Login) -> bool:
+        """Return whether this login is for the same cluster and user, so that a running job may switch to it."""
+        if self.user != old.user or (self.tls is None) != (old.tls is None):
+            return False
+        if self.cluster_id and old.cluster_id:
+            return self.cluster_id == old.cluster_id
+        return {*self.servers} == {*old.servers}
+
     def with_members(self, members: Collection[Address]) -> Login:
         """Return the login with the members that a status lists.
 

@@ -8,6 +8,7 @@ import socket
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -56,6 +57,7 @@ class ClusterAccess:
     login: Login | None = None
     """The stored login, if it is for these servers."""
     _token: str | None = None
+    _rotating_token: Auth | None = None
     _may_be_operator: bool = False
     _stored: KnownServers | None = None
     """What the login knows, if its named addresses say which cluster is meant."""
@@ -104,6 +106,37 @@ class ClusterAccess:
         if user and os.geteuid() == 0 and not os.path.exists(login_path()):
             self.apply_login(login_path(os.path.expanduser(f"~{user}/.config")))
 
+    def follow_rotations(self) -> None:
+        """Let the clients of a long-running command reread the token file or the login."""
+        if self.login is None and self.token_file is None:
+            return
+        from fileserver.cli.fs_commands import rotation  # noqa: PLC0415 - it takes time, and few need it
+
+        tls = self.tls
+        if tls is not None and self.login is not None and tls == self.login.tls:
+            self.tls = rotation.LoginTls(tls.cert, tls.key, tls.ca, current=lambda: self._reload_login().tls or tls)
+        if self.user is None:
+            return
+        file = self.token_file
+        if file is None and self._token is not None and not setting("token"):
+            self._rotating_token = rotation.RotatingToken(
+                self.user, self._token, str(login_path()), lambda: self._reload_login().token
+            )
+        elif file is not None and file != "-" and os.path.isfile(file):  # A pipe can be read only once.
+            token = ask_for_token(self.user, file)
+            self._rotating_token = rotation.RotatingToken(self.user, token, file, partial(rotation.token_in, file))
+
+    def _reload_login(self) -> Login:
+        """Adopt the stored login if it renews this command's login, and return the one that now applies."""
+        from fileserver.local_cluster import login_file  # noqa: PLC0415 - it takes time, and many have no login
+
+        assert self.login is not None, "the command uses a login"
+        with suppress(ValueError):
+            stored = login_file.load()
+            if stored is not None and stored.renews(self.login):
+                self.login = stored
+        return self.login
+
     def known(self, addresses: Iterable[Address]) -> KnownServers:
         """Return addresses for a client that uses them only if they lead to this command's cluster."""
         first = KnownServers((), self.servers) if self._stored is None else self._stored
@@ -147,6 +180,7 @@ class ClusterAccess:
             await session.sleep(_STATUS_SECONDS)
             with suppress(ClientError):  # Outages end, and the work itself reports them.
                 await session.call(GetStatus())
+            self._reload_login()
             self.remember_members(session)
             for each in self.login.members:  # The session alone would wait until it has seen the members change.
                 session.servers.learn_redirect(each)
@@ -206,6 +240,8 @@ class ClusterAccess:
         if self.user == OPERATOR_NAME and not (setting("token") or self.token_file):
             self.servers = self._local_servers() or self.servers
             return _as_operator
+        if self._rotating_token is not None:
+            return self._rotating_token
         if self._token is None:
             self._token = ask_for_token(self.user, self.token_file)
         return self.user, self._token

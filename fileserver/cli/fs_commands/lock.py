@@ -49,6 +49,7 @@ def lock(cluster: ClusterAccess, name: str, command: Sequence[str], wait: float 
     COMMAND is ended before others can have it, and the exit status is 5. Processes that COMMAND leaves behind are
     always ended. The environment variable QUINTET_LOCK_VERSION has the lock's version, which is a fencing token.
     """
+    cluster.follow_rotations()
     with cluster.connected() as client, ExitStack() as stack:
         with interruptible():  # Otherwise the place in the queue would delay others until it expires.
             held = stack.enter_context(client.lock(os.fsencode(name), lease_seconds=lease, wait_seconds=wait))

@@ -24,7 +24,14 @@ from fileserver.cli.terminal import one_line
 from fileserver.client.options import ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.host.process.exit_status import Exit
-from fileserver.mount.fuse.mounting import LostWritesError, MountBrokeError, MountError, check_system, checked_directory
+from fileserver.mount.fuse.mounting import (
+    LostWritesError,
+    MountBrokeError,
+    MountError,
+    check_system,
+    checked_directory,
+    hidden_files_warning,
+)
 from fileserver.mount.options import MountOptions
 from fileserver.protocol.fields import NOBODY
 from fileserver.protocol.requests import MOUNT_MARK, Introduce
@@ -75,7 +82,9 @@ def mount(
     folder = f"{paths[0].strip('/')}/".lstrip("/") if paths[1:] else ""
     read_only = read_only or at is not None
     given = click.get_current_context().find_root().params
-    tls_files = [str(given[name]) for name in ("ca", "cert", "key") if given[name]]
+    credential_files = [
+        str(given[name]) for name in ("ca", "cert", "key", "token_file") if given[name] not in {None, "", "-"}
+    ]
     try:
         check_system()
         if service:
@@ -84,7 +93,7 @@ def mount(
             jobs.install_mount(cluster, folder, Path(paths[-1]).resolve(), spool, "read" if read_only else "write")
             return
         spool = (spool or _default_spool()).absolute()
-        directory = checked_directory(paths[-1], [str(spool), *tls_files])
+        directory = checked_directory(paths[-1], [str(spool), *credential_files])
         check_directory(spool, 0o700)
         options = MountOptions(
             folder=os.fsencode(folder),
@@ -100,6 +109,7 @@ def mount(
         )
         _allow_many_files()
         logging.basicConfig(format="%(message)s")
+        cluster.follow_rotations()
         client = cluster.client_options()
         import uvloop  # noqa: PLC0415 - the help needn't wait for this
 
@@ -114,8 +124,12 @@ def mount(
 
 
 async def _serve(cluster: ClusterAccess, client: ClientOptions, options: MountOptions, directory: Path) -> None:
+    from fileserver.cli.fs_commands.watchdog import watching_access  # noqa: PLC0415 - few commands need it
     from fileserver.mount.fuse.serving import Mount  # noqa: PLC0415 - the help needn't wait for this
 
+    warning = hidden_files_warning(directory)
+    if warning is not None:
+        warn(warning)
     session = asyncio_session(client)
     session.servers.greeting = [Introduce(MOUNT_MARK), Introduce(session.name or NOBODY)]
     following = asyncio.create_task(cluster.follow_members(session))
@@ -125,7 +139,9 @@ async def _serve(cluster: ClusterAccess, client: ClientOptions, options: MountOp
         for number in (signal.SIGINT, signal.SIGTERM, *hangup):
             asyncio.get_running_loop().add_signal_handler(number, served.end)
         line = f"mounted {os.fsdecode(options.folder) or 'all files'} on {directory}"
-        await served.serve(lambda is_empty: _announce(f"{line} (no files yet)" if is_empty else line))
+        loop = asyncio.get_running_loop()
+        with watching_access(client, options.folder, lambda why: loop.call_soon_threadsafe(served.give_up, why)):
+            await served.serve(lambda is_empty: _announce(f"{line} (no files yet)" if is_empty else line))
     finally:
         following.cancel()
         await session.close()

@@ -72,6 +72,8 @@ class Connection:
         """What the server said at the last `check`."""
         self.replacements = 0
         """The session's count of replaced clusters when this server last belonged to the present one."""
+        self.token: str | None = None
+        """The token that signed in, if the session may switch to another one."""
         self.reply_seconds = 0.0
         """How long the last reply took to begin."""
         self.is_reusable = True
@@ -191,6 +193,8 @@ class Connection:
                             if index + 1 == len(sent):  # Nobody needs the other replies.
                                 return None
             except (AttemptError, ClientError) as error:
+                if _skip_after_sign_in_refusal([call for call, _ in sent], index):
+                    return None
                 return self._fail([call for call, _ in sent[index:]], _blame(error, sent[: index + 1]))
         self.is_reusable = is_reusable
         return None
@@ -358,6 +362,16 @@ def lacks_leader(status: ServerStatus) -> bool:
 def cluster_in(status: ServerStatus) -> str | None:
     """Return the id of a server's cluster; None if the server doesn't know it yet, and empty if it runs alone."""
     return status.cluster_id if "cluster_id" in status.json else ""
+
+
+def _skip_after_sign_in_refusal(calls: Sequence[Call], broken_at: int) -> bool:
+    """Return whether the server closed the connection for lack of a sign-in. If so, fail the rest as not applied."""
+    if not any(isinstance(call.error, ClientError) and call.error.reason is Reason.SIGN_IN_FIRST for call in calls):
+        return False
+    for call in calls[broken_at:]:
+        if call.error is None:
+            call.error = BatchCutShortError("the server closed the connection after refusing another request")
+    return True
 
 
 def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:

@@ -55,6 +55,10 @@ class RefusedForSpaceError(OutOfSpaceError):
     """A server received the request, or its beginning, and refused it for lack of space."""
 
 
+class TokenPendingError(AttemptError):
+    """The server has refused the token, but a new one has arrived or is expected."""
+
+
 class DamagedContentError(AttemptError):
     """The server has no intact copy of a file, and has just asked all the others for one."""
 

@@ -72,6 +72,10 @@ class Retries:
     # Most requests need one attempt, so these are only set after a failure.
     redirect: Address | None = None
     """The server to ask next."""
+    token: str | None = None
+    """The `Connection.token` of the last attempt."""
+    has_signed_in_again = False
+    """Whether the request was already retried because a server asked it to sign in."""
     _last_redirect: Address | None = None
     _failures = 0
     _late_replies = 0
@@ -122,6 +126,11 @@ class Retries:
     def extend(self, progress_seconds: float) -> None:
         """Don't count time in which content flowed or the queue advanced: the timeout is for time without progress."""
         self.deadline += progress_seconds
+
+    def restart(self) -> None:
+        """Grant the whole timeout again."""
+        self._started_at = self._driver.now()
+        self.deadline = self._started_at + self._timeout_seconds
 
     def may_succeed_elsewhere(self, error: ClientError) -> bool:
         """Return whether a refusal may hold only for this server.

@@ -15,6 +15,7 @@ that it was recovered from is still working in the old cluster: then it is only 
 from __future__ import annotations
 
 import math
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from typing import Final, Self, TypeAlias
@@ -24,6 +25,7 @@ from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, NoConnectionError, NotAServerError, OtherClusterError
 from fileserver.client.errors import DeniedError
 from fileserver.config import Address
+from fileserver.model.errors import Reason
 from fileserver.model.queries import SignIn
 from fileserver.model.status import ServerStatus
 from fileserver.protocol.requests import Request
@@ -35,6 +37,22 @@ _SIGN_IN_SECONDS: Final = 5.0
 """How long a server may take to refuse a token. It waits on purpose."""
 _INQUIRY_SECONDS: Final = 2.0
 """The longest search for a successor's old cluster, whose machines are usually dead."""
+
+
+class RenewableAuth(ABC):
+    """Credentials whose token can be replaced while the client runs. Refused requests wait for the new token."""
+
+    @abstractmethod
+    def __call__(self, server: Address) -> tuple[str, str]:
+        """Return the user and the current token."""
+
+    @abstractmethod
+    def note_sign_in(self, token: str, *, is_accepted: bool) -> None:
+        """Record a server's answer to a token."""
+
+    @abstractmethod
+    def renew(self) -> bool:
+        """Look for a new token after a refusal, and return whether another attempt may succeed."""
 
 
 class KnownServers(tuple[Address, ...]):  # noqa: SLOT001 - a tuple can't have slots for its attributes
@@ -115,8 +133,9 @@ class Servers:
             connection.replacements = self.replacements
             if server not in self._given:
                 await self._verify(connection, until)
-            for request in self._opening_requests(server):
-                # Wait for each reply: a request that follows a wrong token would be executed as that of `anyone`.
+            # Wait for each reply: a request that follows a wrong token would be executed as that of `anyone`.
+            await self._authenticate(connection, until)
+            for request in self.greeting:
                 await connection.request(request, until - self._driver.now(), _SIGN_IN_SECONDS)
         except BaseException as error:
             if isinstance(error, AttemptError) and error.redirect is None:
@@ -126,11 +145,26 @@ class Servers:
         self.has_greeted = True
         return connection
 
-    def _opening_requests(self, server: Address) -> list[Request]:
-        credentials = self._auth(server) if callable(self._auth) else self._auth
-        if credentials:
-            return [_sign_in(*credentials), *self.greeting]
-        return [*self.greeting]
+    async def _authenticate(self, connection: Connection, until: float) -> None:
+        auth = self._auth
+        credentials = auth(connection.server) if callable(auth) else auth
+        if not credentials:
+            return
+        user, token = credentials
+        try:
+            await connection.request(_sign_in(user, token), until - self._driver.now(), _SIGN_IN_SECONDS)
+        except DeniedError:
+            if isinstance(auth, RenewableAuth):
+                auth.note_sign_in(token, is_accepted=False)
+            raise
+        if isinstance(auth, RenewableAuth):
+            auth.note_sign_in(token, is_accepted=True)
+            connection.token = token
+
+    def renew_token_after(self, error: Exception) -> bool:
+        """Look for a new token if an error calls for one. Return whether to try again on a new connection."""
+        is_refused = isinstance(error, DeniedError) and error.reason is Reason.WRONG_TOKEN
+        return is_refused and isinstance(self._auth, RenewableAuth) and self._auth.renew()
 
     def avoid(self, connection: Connection) -> None:
         """Prefer other servers to the one that this connection leads to."""

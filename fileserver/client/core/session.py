@@ -28,7 +28,7 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download, pass_on
 from fileserver.client.core.driver import Driver
-from fileserver.client.core.failures import AttemptError, NoConnectionError, NoReplyError
+from fileserver.client.core.failures import AttemptError, NoConnectionError, NoReplyError, TokenPendingError
 from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, name_file, status_in
 from fileserver.client.core.retries import OnlyAttempt, Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
@@ -63,6 +63,7 @@ from fileserver.protocol.requests import Request
 T = TypeVar("T")
 REPLACED: Final = "the cluster was restored or replaced"
 _BROKEN: Final = (NoReplyError, NoConnectionError)
+_TOKEN_PAUSE_SECONDS: Final = 0.1
 _QUERIES_AT_ONCE: Final = 64
 _IDLE_MAX: Final = 16
 """A connection that has carried a transfer is kept only if fewer than these are idle."""
@@ -136,8 +137,13 @@ class Session:
                 return call.reply
             error = call.error
             call.error = None
-            failure = _retryable_failure(error, call)
-            await self._pause_or_give_up(failure, call.retries)
+            failure = self._failure_to_retry(error, call)
+            if isinstance(failure, TokenPendingError) and timeout_seconds is None:
+                # The credentials limit this wait. Timing out sooner would make a mount discard its unsaved writes.
+                await self.driver.sleep(_TOKEN_PAUSE_SECONDS)
+                call.retries.restart()
+            else:
+                await self._pause_or_give_up(failure, call.retries)
 
     async def call_without_retry(self, proposal: Proposal) -> Reply:
         """Like `call`, for a change that may no longer be appropriate after an outage. Raises ClientError."""
@@ -151,7 +157,7 @@ class Session:
             await self.attempt((call,), call.retries)
             if call.error is None:
                 return call.reply
-            failure = _retryable_failure(call.error, call)
+            failure = self._failure_to_retry(call.error, call)
             call.error = None
             await self._pause_or_give_up(failure, call.retries)
 
@@ -190,7 +196,7 @@ class Session:
                 if call.error is None:
                     continue
                 try:
-                    pauses[position] = self._next_pause(_retryable_failure(call.error, call), call.retries)
+                    pauses[position] = self._next_pause(self._failure_to_retry(call.error, call), call.retries)
                 except ClientError as error:
                     errors[position] = error
                 call.error = None
@@ -282,6 +288,8 @@ class Session:
                 sendable = _refuse_if_full(sendable, connection)
             if self.servers.breaks:
                 sendable = _refuse_if_replaced(sendable, self.servers.breaks)
+            if connection.token is not None:
+                sendable = _refuse_if_token_changed(sendable, connection.token)
 
             is_streamed = first.transfer is not None or (first.is_long and first.is_change)
             if is_streamed and len(sendable) == len(calls) == 1:
@@ -328,6 +336,20 @@ class Session:
             raise
         await self.servers.refuse_rival(connection.status, connection, retries.check_until)
         self.servers.learn_members(connection.status, connection)
+
+    def _failure_to_retry(self, error: Exception, call: Call) -> AttemptError:
+        """Like `_retryable_failure`, but also retry while the token is being rotated."""
+        # Large content gets the same refusal for a revoked token as for a user without permissions. Only signing in
+        # again tells the two apart.
+        must_sign_in = isinstance(error, DeniedError) and error.reason is Reason.SIGN_IN_FIRST
+        if must_sign_in and call.retries.token is not None and not call.retries.has_signed_in_again:
+            call.retries.has_signed_in_again = True
+            self.close_idle()
+            return TokenPendingError(str(error))
+        if self.servers.renew_token_after(error):
+            self.close_idle()  # They are signed in with the old token.
+            return TokenPendingError(str(error))
+        return _retryable_failure(error, call)
 
     async def _pause_or_give_up(self, failure: AttemptError, retries: Retries) -> None:
         """Wait until the next attempt is due. Raise ClientError if there won't be one."""
@@ -443,6 +465,18 @@ def _refuse_if_replaced(calls: Sequence[Call], breaks: int) -> list[Call]:
     for call in calls:
         if call.breaks is not None and call.breaks != breaks:
             call.error = NotAppliedError(REPLACED)
+    return [call for call in calls if call.error is None]
+
+
+def _refuse_if_token_changed(calls: Sequence[Call], token: str) -> list[Call]:
+    """Fail the changes that may have been applied under another token, and return the other calls.
+
+    The cluster remembers request ids per token, so it would apply such a change a second time.
+    """
+    for call in calls:
+        if call.retries.maybe_applied and call.retries.token != token:
+            call.error = AttemptError("the token was rotated before a reply arrived", maybe_applied=True).final()
+        call.retries.token = token
     return [call for call in calls if call.error is None]
 
 

@@ -21,7 +21,7 @@ from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError, LateReplyError
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
-from fileserver.client.errors import GoneError, NotAppliedError
+from fileserver.client.errors import DeniedError, GoneError, NotAppliedError
 from fileserver.client.results import Change
 from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.client.watches.feed import Feed
@@ -142,6 +142,9 @@ class Watcher:
                 self._session.servers.avoid(subscription.connection)
             if failure.redirect is not None:
                 self._session.servers.learn_redirect(failure.redirect)
+        except DeniedError as error:
+            if not self._session.servers.renew_token_after(error):
+                raise
         except NotAppliedError:  # No server is available. Unlike a request, a watch never gives up.
             await self.driver.sleep(min(_PAUSE_SECONDS, max(until - self._now(), 0)))
             return self._now() < until

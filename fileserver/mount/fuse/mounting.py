@@ -21,6 +21,7 @@ DEVICE: Final = "/dev/fuse"
 PROGRAM: Final = "fusermount3"
 _SUBTYPE: Final = "quintet"
 _PROBE_SECONDS: Final = 3
+_NAMES_SHOWN: Final = 3
 _IN_CONTAINERS: Final = "a container needs --device /dev/fuse --cap-add SYS_ADMIN"
 
 
@@ -81,6 +82,23 @@ def checked_directory(typed: str, needed: Iterable[str] = ()) -> Path:
         if Path(path).resolve().is_relative_to(directory):
             raise MountError(f"a mount on {typed} would hide {path}, which it needs: choose another directory")
     return directory
+
+
+def hidden_files_warning(directory: Path) -> str | None:
+    """Name the local files that a mount would hide. A program may have written them while the mount was down."""
+    try:
+        names = sorted(set(os.listdir(directory)) - {"lost+found"})
+    except OSError as error:
+        return f"warning: can't check whether the mount hides local files in {directory}: {error.strerror}"
+    if not names:
+        return None
+    shown = ", ".join(names[:_NAMES_SHOWN])
+    if len(names) > _NAMES_SHOWN:
+        shown += f" and {len(names) - _NAMES_SHOWN:,} more"
+    return (
+        f"warning: local files in {directory} are hidden by the mount, and aren't in the cluster: {shown}; "
+        "unmount, and move them elsewhere"
+    )
 
 
 def _probe(typed: str) -> tuple[Path, int]:
@@ -164,6 +182,12 @@ class MountPoint:
             return "--allow-other isn't allowed for this user: as root, add the line user_allow_other to /etc/fuse.conf"
         if "no write access" in complaint:
             return f"no permission to mount on {self._directory}: choose a directory that you own and can write to"
+        if "mount failed: Permission denied" in complaint:  # A missing privilege gives EPERM rather than EACCES.
+            return (
+                f"no permission to mount on {self._directory} ({complaint}): AppArmor or SELinux probably forbids it; "
+                f"mount below /mnt or /media, or allow the directory in the host's /etc/apparmor.d/local/{PROGRAM}; "
+                "a container also needs --security-opt apparmor=unconfined"
+            )
         if "not permitted" in complaint or "Permission denied" in complaint:
             return f"no permission to mount ({complaint}): {PROGRAM} must be setuid root, and {_IN_CONTAINERS}"
         return f"can't mount on {self._directory}: {complaint}"

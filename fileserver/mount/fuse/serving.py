@@ -43,17 +43,23 @@ class Mount:
         self._buffer: Final = memoryview(bytearray(wire.REQUEST_BYTES_MAX))
         self._ending: Final = asyncio.Event()
         self._starting: asyncio.Task[None] | None = None
-        self._failure: str | None = None
+        self._failure: MountError | None = None
         self._is_connected = False
 
     def end(self, failure: str | None = None) -> None:
         """Let `serve` unmount, save and return; with a ``failure``, it raises MountBrokeError instead."""
-        if self._failure is None:
-            self._failure = failure
+        if self._failure is None and failure is not None:
+            self._failure = MountBrokeError(failure)
         self._files.begin_to_end()
         self._ending.set()
         if self._starting is not None:
             self._starting.cancel()
+
+    def give_up(self, why: str) -> None:
+        """Like `end`, for a failure that mounting again wouldn't fix: `serve` raises a plain MountError."""
+        if not self._ending.is_set():
+            self._failure = MountError(why)
+            self.end()
 
     async def serve(self, on_mounted: Callable[[bool], None]) -> None:
         """Serve until `end` is called or the directory is unmounted. Raises ClientError and MountError.
@@ -63,6 +69,8 @@ class Mount:
         self._starting = asyncio.create_task(self._files.start(partial(keep_running, sleep=asyncio.sleep)))
         await asyncio.wait([self._starting])
         if self._starting.cancelled():
+            if self._failure is not None:
+                raise self._failure
             return
         self._starting.result()
         # The steps of the end run from the last to the first. Requests are answered until everything is saved, if only
@@ -89,7 +97,7 @@ class Mount:
             on_mounted(self._files.was_empty)
             await self._ending.wait()
         if self._failure is not None:  # This comes first, because systemd restarts a mount only after a failure.
-            raise MountBrokeError(self._failure)
+            raise self._failure
         if self._files.has_lost_writes:
             raise LostWritesError("some writes couldn't be saved: check the files that are named above")
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 
+import pytest
+
 from fileserver import testing
 from tests.support.clusters import program_environment
 from tests.support.mounts import (
@@ -19,6 +21,7 @@ from tests.support.mounts import (
 from tests.support.programs import invoke
 
 
+@pytest.mark.slow
 def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
     with testing.cluster(tls=True) as cluster:
 
@@ -61,5 +64,7 @@ def test_a_user_mounts_with_tls(make_mount: MakeMount) -> None:
         assert allowed.errors() == ""
         as_operator("users", "token", "anna", "--keep-old", "1s")
         until(lambda: "calls fail with EACCES: there is no such user, or the token is wrong" in allowed.errors())
-        assert error_number(allowed.path / "prices") == errno.EACCES
-        assert len(allowed.errors().splitlines()) == 1
+        assert allowed.process.wait(30) == 2  # A token in the environment can't be replaced.
+        assert not is_mounted(allowed.path)
+        _, last_line = allowed.errors().splitlines()
+        assert "start again with a valid token" in last_line

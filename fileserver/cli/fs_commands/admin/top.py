@@ -52,6 +52,7 @@ def top(
     """
     is_live = is_terminal(sys.stdout) and not (once or as_json)
     repeats = not once and (is_live or interval is not None)
+    cluster.follow_rotations()
     cluster.act_as_admin()
     with suppress(KeyboardInterrupt), ended_as_by_interrupt(), cluster.connected() as client, ExitStack() as stack:
         members = _members(cluster, client, stack)

@@ -89,6 +89,7 @@ def backup(
     is_stream = file in _STANDARD_OUTPUT or Path(file).is_fifo()
     if file in _STANDARD_OUTPUT and is_terminal(sys.stdout):
         fail("a backup isn't text: redirect the output with > FILE, or into a pipe")
+    cluster.follow_rotations()
     cluster.act_as_admin()
     name = "standard output" if file == "-" else file
     bar = Bar("saving")
@@ -120,11 +121,16 @@ def follow(cluster: ClusterAccess) -> None:
     """Keep the members in the login up to date. backup --service runs this between the backups."""
     if cluster.login is None:
         raise click.UsageError("there is no login to keep up to date")
-    with cluster.connected(signs_in=False) as client:
+    from fileserver.cli.fs_commands.watchdog import watching_access  # noqa: PLC0415 - few commands need it
+
+    cluster.follow_rotations()
+    options = cluster.client_options(signs_in=False)
+    with cluster.connected(signs_in=False) as client, watching_access(options, prefix=None):
         run(cluster.follow_members(client.session))
 
 
 def _back_up_into(cluster: ClusterAccess, directory: Path, keep: int | None, query: queries.Dump) -> None:
+    cluster.follow_rotations()
     cluster.act_as_admin()
     bar = Bar("saving")
     try:

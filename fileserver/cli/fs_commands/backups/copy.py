@@ -20,7 +20,7 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import one_line
 from fileserver.client import Client
 from fileserver.client.arguments import encode_prefix
-from fileserver.client.options import read_secret, setting
+from fileserver.client.options import ClientOptions, read_secret, setting
 from fileserver.client.selection.choosing import may_read_all
 from fileserver.client.session import rule_set_in, run
 from fileserver.config import Address
@@ -79,19 +79,24 @@ def copy(
         raise click.UsageError("--to-cert needs --to-ca")
     if follow and is_dry_run:
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
+    cluster.follow_rotations()
+    other = _options_of_other(cluster, targets, None if to_ca is None else TlsFiles(to_cert, ca=to_ca))
     bar = Bar("copying")
     with (
         explained_errors(),
         told_how_far(bar, targets),
         cluster.bulk_client() as source,
-        _client_of_other(cluster, targets, None if to_ca is None else TlsFiles(to_cert, ca=to_ca)) as target,
+        Client(**other._asdict()) as target,
     ):
         if prefix and not source.list(os.fsencode(prefix), limit=1):
             warn(f"warning: no file's name begins with {prefix}; give it as ls shows it, without a wildcard")
         pair = Pair(source.session, target.session, encode_prefix(os.fsencode(prefix)), deletes=delete)
         try:
             if follow:
-                standby.follow(pair, as_json=as_json)
+                from fileserver.cli.fs_commands.watchdog import watching_access  # noqa: PLC0415 - few commands need it
+
+                with watching_access(cluster.client_options(), pair.prefix), watching_access(other, pair.prefix):
+                    standby.follow(pair, as_json=as_json)
             else:
                 run(_copy_once(pair, bar, is_dry_run=is_dry_run, as_json=as_json))
         except WrongSource as error:
@@ -156,9 +161,11 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
         sys.exit(Exit.PARTLY_DONE)
 
 
-def _client_of_other(cluster: ClusterAccess, servers: Sequence[Address], tls: TlsFiles | None) -> Client:
-    """Return a client of another cluster, which has its own user and must never see this cluster's token."""
+def _options_of_other(cluster: ClusterAccess, servers: Sequence[Address], tls: TlsFiles | None) -> ClientOptions:
+    """Return the options for another cluster, which has its own user and must never see this cluster's token."""
     user = setting("to-user")
     token = read_secret(None, "to-token")
     auth = (user, token) if user and token else None
-    return Client(servers, timeout_seconds=cluster.timeout_seconds, tls=tls or cluster.tls_for(servers), auth=auth)
+    return ClientOptions(
+        tuple(servers), timeout_seconds=cluster.timeout_seconds, tls=tls or cluster.tls_for(servers), auth=auth
+    )

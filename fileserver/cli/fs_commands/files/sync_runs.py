@@ -105,7 +105,7 @@ def get(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
             client, paths, local, run.report, run.options, follows=options.follows, at=options.at
         )
 
-    run.start(cluster, plan, lambda transfer: _Download(run, transfer).run())
+    run.start(cluster, plan, lambda transfer: _Download(run, transfer).run(cluster))
 
 
 class _Download:
@@ -117,13 +117,27 @@ class _Download:
         self._get: Final = Get(transfer, follows=run.options.follows)
         self._is_command_held_back = False
 
-    async def run(self) -> None:
+    async def run(self, cluster: ClusterAccess) -> None:
         """Download once or, with ``--follow``, until the program is interrupted."""
         self._run.tidy = self._get.target.tidy
         if self._run.options.follows:
-            await follow(self._transfer, self._get, self._after_pass)
+            await self._follow(cluster)
         else:
             await self._download_once()
+
+    async def _follow(self, cluster: ClusterAccess) -> None:
+        from fileserver.cli.fs_commands import watchdog  # noqa: PLC0415 - few commands need it
+
+        def stop(message: str) -> None:
+            try:
+                self._get.target.tidy()
+            finally:
+                watchdog.exit_now(message)
+
+        # A public file may be readable although it can't be listed.
+        prefix = self._transfer.prefix if cluster.user else None
+        with watchdog.watching_access(cluster.client_options(), prefix, stop):
+            await follow(self._transfer, self._get, self._after_pass)
 
     async def _download_once(self) -> None:
         is_complete = await self._get.run()
@@ -201,6 +215,7 @@ class _Run:
         copy: Callable[[Transfer], Awaitable[None]],
     ) -> None:
         """Connect, copy, and end the program."""
+        cluster.follow_rotations()
         options = cluster.client_options()
 
         async def connect_and_plan(stack: AsyncExitStack) -> list[Transfer]:
