@@ -17,6 +17,8 @@ from typing import Final
 
 import trio
 
+from fileserver.host.process.exit_status import Exit
+
 REPEAT_SECONDS: Final = 1.0
 ANSWER_SECONDS: Final = 2.0
 """How long a stopping server goes on with requests that it has already received."""
@@ -59,6 +61,7 @@ def handled_signals(status: int | None = None) -> Iterator[Callable[[], None]]:
         else:
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
+            os._exit(Exit.SIGNALLED + number)  # The first process of a container ignores the signal.
 
     numbers = stop_signals()
     for number in numbers:
