@@ -21,6 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn
 
+import attrs
 import click
 import trio
 
@@ -39,7 +40,7 @@ from fileserver.cli.fileserver_check_config import check_configuration
 from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.fileserver_setup import init, join
 from fileserver.cli.joining import load_with_server
-from fileserver.config import Address, ClusterConfig, ConfigError, load_config
+from fileserver.config import Address, ClusterConfig, ConfigError, ServerConfig, load_config
 from fileserver.config.addresses import is_host
 from fileserver.host.logs import server_log
 from fileserver.host.ports import binding
@@ -52,8 +53,8 @@ from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile, stop_reason
 from fileserver.server.directory.quarantine import REPLACED_NAME, Replaced
 from fileserver.server.exposure import SILENCE
-from fileserver.server.server import serve
-from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, own_server
+from fileserver.server.server import Provision, serve
+from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, SetupError, data_directory, own_server
 from fileserver.systemd import notify
 from fileserver.systemd.ownership import handed_back
 from fileserver.systemd.starting import await_addresses, restarted_after_crash
@@ -98,7 +99,7 @@ log = logging.getLogger(__name__)
 )
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")
 @click.option("--check-config", is_flag=True, help="Only check the configuration and the certificates.")
-@click.option("--alone", is_flag=True, help="Run a standalone server that keeps its files in memory only.")
+@click.option("--alone", is_flag=True, help="Run a single server that keeps its files in memory only.")
 @click.option("--open", "is_open", is_flag=True, help="Don't warn if anybody on the network can use the files.")
 @click.option("--host", help=f"With --alone: address to listen on.  [default: {ALONE_AT.host}]")
 @click.option("--port", type=click.IntRange(1, 65535), help=f"With --alone: client port.  [default: {ALONE_AT.port}]")
@@ -121,7 +122,7 @@ def main(
 
     With --dir alone it is the server that init or join has prepared there. With --config and --id it is a server of a
     cluster that was configured by hand. It logs to server.log among its files, and also to standard error if that is a
-    terminal. With --alone it is a standalone server without an HTTP port, which loses its files when it ends. It logs
+    terminal. With --alone it is a single server without an HTTP port, which loses its files when it ends. It logs
     to standard error.
 
     The commands check and recover are for the files of a stopped server.
@@ -130,11 +131,7 @@ def main(
         if command in (init.name, join.name) and any(context.params.values()):
             raise click.UsageError(f"put the options after the word {command}")
         return
-    heap.use_one_arena()
-    heap.reuse_buffers()
-    gc.freeze()  # Searching the modules for garbage would pause the server for tens of milliseconds each time.
-    if is_open:
-        os.environ[SILENCE] = "1"
+    prepare_process(is_open=is_open)
     if wait and directory is None:
         raise click.UsageError("--wait requires --dir")
     if alone:
@@ -162,7 +159,60 @@ def main(
             await_permission(place)
         with hangup_needs_terminal(), handed_back(place), restarted_after_crash():
             config = load_or_fail(config_file, server_id, place)
-            run_member(config, server_id, place, listen, log_to_stderr=log_to_stderr or sys.stderr.isatty())
+            server = config.server(server_id)
+            if listen is not None:
+                server = binding.with_host(server, listen)
+            run_member(config, server, place, log_to_stderr=log_to_stderr or sys.stderr.isatty())
+
+
+@main.command()
+@click.pass_context
+def standalone(context: click.Context) -> None:
+    """Run one server without TLS, for development and CI.
+
+    QUINTET_ADMIN_USER and QUINTET_ADMIN_SECRET (or QUINTET_ADMIN_SECRET_FILE) define an admin whose token and S3 key
+    are that secret. QUINTET_BUCKETS and QUINTET_HOSTS are comma-separated lists of buckets to create and of host names
+    to accept. Every start applies the current values.
+
+    The container image needs no other arguments. Elsewhere, put --dir before the command, and --listen to change the
+    address from 127.0.0.1. The ports are 8080, 8180 for HTTP, and 8380 for S3.
+    """
+    from fileserver.setup.standalone import environment, provisioning, volume  # noqa: PLC0415 - they take memory
+
+    options = context.find_root().params  # The image always passes --config, so that is ignored.
+    directory = options["directory"]
+    listen = options["listen"] or ALONE_AT.host
+    if directory is None:
+        raise click.UsageError("put --dir DIR before the word standalone")
+    if any(options[name] for name in ("server_id", "wait", "check_config", "alone", "host", "port")):
+        raise click.UsageError(
+            "standalone can't be combined with --id, --wait, --check-config, --alone, --host or --port"
+        )
+    if not is_host(listen):
+        raise click.UsageError(f"--listen: {listen!r} is not a host name or IP address")
+    prepare_process(is_open=options["is_open"])
+    try:
+        settings = environment.read_environment()
+        config = volume.open_volume(directory, settings)
+    except (ConfigError, SetupError, StorageError) as error:
+        fail(str(error))
+    except OSError as error:
+        fail(f"{directory}: {error.strerror or error}: mount a volume that user {os.getuid()} can write to")
+    configured = config.servers[0]
+    # Without TLS, the peer port authenticates nobody, so it stays on loopback.
+    server = attrs.evolve(binding.with_host(configured, listen), peer=configured.peer)
+    provision = partial(provisioning.provision, settings)
+    with hangup_needs_terminal():
+        run_member(config, server, data_directory(config), log_to_stderr=True, provision=provision)
+
+
+def prepare_process(*, is_open: bool) -> None:
+    """Apply the process-wide settings of a server."""
+    heap.use_one_arena()
+    heap.reuse_buffers()
+    gc.freeze()  # Searching the modules for garbage would pause the server for tens of milliseconds each time.
+    if is_open:
+        os.environ[SILENCE] = "1"
 
 
 def await_permission(place: Path) -> None:
@@ -256,12 +306,15 @@ def run_alone(host: str, port: int) -> None:
 
 
 def run_member(
-    config: ClusterConfig, server_id: int, directory: Path, listen: str | None, *, log_to_stderr: bool
+    config: ClusterConfig,
+    server: ServerConfig,
+    directory: Path,
+    *,
+    log_to_stderr: bool,
+    provision: Provision | None = None,
 ) -> None:
-    """Run a server of a cluster until a signal stops it."""
-    server = config.server(server_id)
-    if listen is not None:
-        server = binding.with_host(server, listen)
+    """Run a server of a cluster, on the addresses of ``server``, until a signal stops it."""
+    server_id = server.server_id
     if missing := await_addresses(binding.addresses_of(server)):
         fail(missing, Exit.TRY_AGAIN)
     notify.status("reading the data")
@@ -286,7 +339,8 @@ def run_member(
                 log.warning("other machines can't reach this server: see /etc/hosts", extra={"why": why})
             configured = config.server(server_id).client
             local = LocalServer(directory, configured, server.client, client_files(config, server_id))
-            run = partial(serve, config, server_id, directory, server, opened=partial(remember_server, local))
+            opened = partial(remember_server, local)
+            run = partial(serve, config, server_id, directory, server, opened=opened, provision=provision)
             trio.run(until_stopped, stopped, run, clock=WakingClock())
     except pidfile.AlreadyRunning as error:
         fail(f"server {server_id} is already running: {error}")

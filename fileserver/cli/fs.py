@@ -177,6 +177,8 @@ def main(
     needs_login = context.invoked_subcommand not in (*MODULES["login"], *MODULES["completion"], "certificates")
     if needs_login and os.path.exists(login_path()):
         cluster.apply_login()
+    if needs_login:
+        cluster.apply_standalone_admin()
     if needs_login and token_file == "-":
         cluster.auth()  # Read the token before the command takes standard input for something else.
 

@@ -17,6 +17,8 @@ from fileserver.config.tls import TlsConfig, key_of, tls_of
 from raftnode.network.tls.files import TlsFiles
 
 DEFAULT_CLUSTER_NAME = "quintet"
+STANDALONE_CLUSTER_NAME = "quintet-standalone"
+"""Marks the data that the command ``standalone`` has created."""
 SLOW_REQUEST_US = 1_000_000
 LOG_FILE_BYTES = 16 << 20
 CERTIFICATE_LIFETIME_SECONDS = 90 * 86400

@@ -113,7 +113,8 @@ def _path(key: str, value: Any) -> str:
 _lifetime = partial(integer, least=CERTIFICATE_LIFETIME_SECONDS_MIN, most=CERTIFICATE_LIFETIME_SECONDS_MAX)
 
 
-def _http_hosts(key: str, value: Any) -> tuple[str, ...]:
+def parse_http_hosts(key: str, value: Any) -> tuple[str, ...]:
+    """Check a list of host names for the HTTP and S3 ports."""
     if not isinstance(value, list):
         raise ConfigError(key, 'must be a list of host names, such as ["files.example.com"]')
     for host in value:
@@ -143,7 +144,7 @@ _SETTINGS: tuple[tuple[str, str, Callable[[str, Any], Any]], ...] = (
     ("log_file_bytes", "log_file_bytes", partial(integer, least=0, most=1 << 40)),
     ("metric_names", "metric_names", _flag),
     ("connections_per_address", "connections_per_address", partial(integer, least=0, most=1_000_000)),
-    ("http_hosts", "http_hosts", _http_hosts),
+    ("http_hosts", "http_hosts", parse_http_hosts),
     ("idle_timeout", "idle_timeout_us", _seconds_or_never),
     ("request_progress_timeout", "request_progress_timeout_us", _seconds),
     ("tls", "tls", check_tls),

@@ -118,9 +118,15 @@ def operator_token_of(address: Address) -> str | None:
     """Return the operator's token if the server runs on this machine, and the caller may read its files."""
     from fileserver.server.directory.operator_token import read_operator_token  # noqa: PLC0415 - it takes time
 
+    server = local_server_at(address)
+    return None if server is None else read_operator_token(server.directory)
+
+
+def local_server_at(address: Address) -> LocalServer | None:
+    """Return the server at an address, if it runs on this machine and the caller may read its files."""
     for server in (*_linked_servers(), *_services()):
         if server.is_at(address):
-            return read_operator_token(server.directory)
+            return server
     return None
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from fileserver.config import ClusterConfig
 from fileserver.config.addresses import is_loopback
+from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.host.process.programs import as_typed
 
 SILENCE = "QUINTET_OPEN"
@@ -25,7 +26,9 @@ def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
     fixes = []
     if not has_users:
         fixes.append(as_typed("add users with bin/fs users add NAME --admin ''"))
-    if any(config.tls_of(port) is None for port in exposed):
+    if config.cluster == STANDALONE_CLUSTER_NAME and config.tls_of("s3") is None:
+        fixes.append("standalone has no TLS, so publish its ports only on 127.0.0.1")
+    elif any(config.tls_of(port) is None for port in exposed):
         fixes.append(as_typed("encrypt connections with bin/start_cluster --tls, or with bin/fs certificates DIR"))
     if not fixes:
         return None

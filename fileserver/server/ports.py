@@ -82,8 +82,8 @@ class Ports:
             config, node.raft.server_id, web, directory, backend.status, metrics.text, self._clients, member.encryption
         )
 
-    async def start(self, nursery: trio.Nursery) -> None:
-        """Serve clients, and run the jobs that propose through the service. The member must have started."""
+    def start(self, nursery: trio.Nursery) -> None:
+        """Run the event loop, and the jobs that propose through the service. The member must have started."""
         member = self._member
         service = self._clients.service
         node = member.node
@@ -93,6 +93,9 @@ class Ports:
         nursery.start_soon(pruner_for(service, node, runtime, member.backend.date).run)
         nursery.start_soon(index_history, service.store, runtime.sleep)
         nursery.start_soon(Compactor(service, runtime.signal, runtime.sleep, lambda: node.is_up_to_date_leader).run)
+
+    async def accept_clients(self, nursery: trio.Nursery) -> None:
+        """Serve clients. Until now, their connections have waited in the kernel's backlog."""
         nursery.start_soon(self.gateway.run)
         await nursery.start(self._clients.run)  # Last: a server that replies accepts connections on all ports.
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import logging
 import os
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 import attrs
 import trio
@@ -30,6 +30,8 @@ from fileserver.server.member import Member, open_member
 from fileserver.server.ports import Ports
 from raftnode.eventloop.threads import run_in_thread
 
+Provision: TypeAlias = Callable[[Member], Awaitable[None]]
+
 STOP_TOGETHER_SECONDS: Final = 1.0
 """How long a server stays after a client's ``stop``. The others need a majority to check that client's permission."""
 
@@ -43,6 +45,7 @@ async def serve(
     listening: ServerConfig,
     *,
     opened: Callable[[], None] = lambda: None,
+    provision: Provision | None = None,
     task_status: trio.TaskStatus[Callable[[], bool]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run a server of a cluster until cancelled. Cancelling it stops it cleanly.
@@ -53,6 +56,7 @@ async def serve(
         directory: where to keep the server's files.
         listening: the server with the addresses to listen on.
         opened: called in a thread once the directory has turned out to be this server's.
+        provision: makes changes that must be complete before the first client is served.
         task_status: reports that the server serves, with a function that tells whether a client has stopped it.
 
     Raises:
@@ -74,7 +78,9 @@ async def serve(
         ports = Ports(stack, member, listeners, operator_token, stop_server)
         async with trio.open_nursery() as nursery:
             await member.start(nursery, stop_requested)
-            await ports.start(nursery)
+            ports.start(nursery)
+            if provision is None or await _finishes_before(stop_requested, partial(provision, member)):
+                await ports.accept_clients(nursery)
             _log.info("recovered", extra={"seconds": round(trio.current_time() - started_at, 3), "files": store.files})
             if enabled_version() > RELEASED_VERSION:
                 why = f"{UNRELEASED_VARIABLE} is set, so later builds may be unable to open this data"
@@ -96,6 +102,20 @@ async def serve(
             nursery.cancel_scope.cancel()
             identity.record_cluster_id(directory, member.node.replica)
             last_state.record(directory, store, member.node.replica)
+
+
+async def _finishes_before(event: trio.Event, work: Callable[[], Awaitable[None]]) -> bool:
+    """Run some work and return True, or cancel it and return False when the event is set."""
+
+    async def cancel_at_event(scope: trio.CancelScope) -> None:
+        await event.wait()
+        scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cancel_at_event, nursery.cancel_scope)
+        await work()
+        nursery.cancel_scope.cancel()
+    return not event.is_set()
 
 
 def _stop_for_client(directory: Path, stopped_by_client: trio.Event, stop_requested: trio.Event) -> None:

@@ -70,12 +70,13 @@ def found(
             )
         authority = Authority.new(config.cluster, LASTING)
         write_settings(config, *authority.pem)
-        _write_first_state(config, admin_token)
+        write_first_state(config, ADMIN_NAME, admin_token)
     ticket = Terms(math.ceil(time.time()) + VALID_SECONDS, revocations=0).signed(authority.secret)
     return config, JoinToken(pin_of(authority.der), ticket, (server.client,))
 
 
-def _write_first_state(config: ClusterConfig, admin_token: str) -> None:
+def write_first_state(config: ClusterConfig, admin_name: str, admin_token: str) -> None:
+    """Write the data of a new one-server cluster whose only user is the admin. Raises OSError and StorageError."""
     (server,) = config.servers
     directory = data_directory(config)
     store = Store()
@@ -83,12 +84,12 @@ def _write_first_state(config: ClusterConfig, admin_token: str) -> None:
     # The server may run in a different environment, such as systemd's. If that opts in, it raises the version itself.
     replica.upgrade(RELEASED)
     settings = b"%b \n%b" % (ADMIN, token_setting(admin_token))
-    commands = SetUser(ADMIN_NAME.encode(), settings, exists=False), RemoveUser(ANYONE), ReserveServerId(1)
+    commands = SetUser(admin_name.encode(), settings, exists=False), RemoveUser(ANYONE), ReserveServerId(1)
     proposals = [Proposal((each,), author=Author(OPERATOR, BY_SERVER)) for each in commands]
     results = store.apply(0, 0, BytesIO(encode_batch(proposals, RELEASED.number)))
     assert all(isinstance(each, int) for each in results), results
     # The batch has no date: dates never go back, and this machine's clock may yet be corrected.
-    store.users.date_secrets(ADMIN_NAME.encode(), [time.time_ns() // 1000])
+    store.users.date_secrets(admin_name.encode(), [time.time_ns() // 1000])
     members = Members(configuration_of([server]), index=1)
     replica.begin_new_cluster(members.index, members.configuration, new_nonce(random.Random(), time.time_ns() // 10**6))
     storage, _ = Storage.open(directory, StorageIdentity(config.cluster, server.server_id), OsFileSystem())

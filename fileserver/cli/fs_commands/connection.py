@@ -100,6 +100,17 @@ class ClusterAccess:
             is_direct = not {*login.named}.isdisjoint(login.members)  # Behind a tunnel, addresses prove nothing.
             self._stored = KnownServers((), given, login.cluster_id, login.members if is_direct else ())
 
+    def apply_standalone_admin(self) -> None:
+        """In the container of ``standalone``, sign in as its admin, unless servers or a user were named."""
+        has_secret = setting("admin-secret") or setting("admin-secret-file")
+        if not has_secret or not self.is_guess or self.user is not None:
+            return
+        from fileserver.setup.standalone.login import admin_credentials  # noqa: PLC0415 - few commands need it
+
+        credentials = admin_credentials(self.servers)
+        if credentials is not None:
+            self.user, self._token = credentials
+
     def apply_login_before_sudo(self) -> None:
         """Under ``sudo``, apply the invoking user's login, unless root has a login."""
         user = os.environ.get("SUDO_USER")

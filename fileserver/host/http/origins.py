@@ -29,6 +29,7 @@ from urllib.parse import urlsplit
 
 from fileserver.config import Address, ClusterConfig
 from fileserver.config.addresses import ALL_INTERFACES, ip_of
+from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.model.status import ServerStatus
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
@@ -55,6 +56,8 @@ class Origins:
         self._aliases: Final = frozenset(map(_as_sent, config.http_hosts))
         self._hosts: Final = {*self._aliases, "localhost", *(_as_sent(address.host) for address in addresses)}
         self._http: Final = {server.http for server in config.servers}
+        is_standalone = config.cluster == STANDALONE_CLUSTER_NAME
+        self._setting: Final = "QUINTET_HOSTS" if is_standalone else "http_hosts in the configuration"
 
     def learn(self, status: ServerStatus) -> None:
         """Add the members of the cluster that a server's status names."""
@@ -67,7 +70,7 @@ class Origins:
         name = _host_name(host)
         if not host or self._knows(name):
             return None
-        return f"this cluster has no host {name!r}; if it is one of yours, add it to http_hosts in the configuration"
+        return f"this cluster has no host {name!r}; if it is one of yours, add it to {self._setting}"
 
     def bucket_in(self, host: str) -> str:
         """Return what precedes ``localhost`` or one of ``http_hosts`` in a ``Host`` header; empty if there is nothing.

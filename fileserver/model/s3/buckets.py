@@ -7,6 +7,7 @@ the public permissions that the gateway has derived from the policy.
 from __future__ import annotations
 
 import json
+import re
 import zlib
 from collections.abc import Mapping
 from typing import Final
@@ -25,6 +26,11 @@ ALL_BUCKET_SETTINGS_BYTES_MAX: Final = 8 << 20
 def is_bucket(prefix: Name) -> bool:
     """Return whether a prefix is that of a bucket: one part of a name, and a slash."""
     return prefix.find(b"/") == len(prefix) - 1 >= 0 and _is_name(prefix)
+
+
+def is_valid_bucket_name(name: str) -> bool:
+    """Return whether S3 allows this name for a new bucket."""
+    return bool(re.fullmatch(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", name))
 
 
 def bucket_of(name: Name) -> Name:

@@ -6,7 +6,6 @@ One exists if it has files, of which its marker ``bucket/`` can be one, or if it
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from contextlib import suppress
 from typing import Final
@@ -47,14 +46,13 @@ from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, ListUploads, ListVersions, MayWrite
-from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings
+from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, is_valid_bucket_name
 
 REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _BUCKETS_MAX: Final = 10_000
 _DATED_AT_ONCE: Final = 250
 """The tasks that begin together share one turn of the gateway."""
-_is_bucket_name: Final = re.compile(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]").fullmatch
 
 
 async def list_buckets(call: S3Call) -> Response:
@@ -126,7 +124,7 @@ async def _creation_date_us(call: S3Call, marker: Name) -> int:
 async def create_bucket(call: S3Call) -> Response:
     """Answer CreateBucket. As at Amazon, creating one again is an error only if the request names a region."""
     target = call.target
-    if not _is_bucket_name(target.bucket):
+    if not is_valid_bucket_name(target.bucket):
         why = "The name of a bucket has 3 to 63 lower-case letters, digits, dots and hyphens."
         raise S3Error("InvalidBucketName", why, BucketName=target.bucket)
     configuration = await call.document("CreateBucketConfiguration")

@@ -1,0 +1,84 @@
+"""Bring the users and buckets of ``standalone`` in line with its variables.
+
+Only differences are written, so an ordinary restart changes nothing, and the next start completes an interrupted one.
+No client is connected yet, so nobody sees the steps in between.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from fileserver.client.access.users import token_setting
+from fileserver.config import ConfigError
+from fileserver.host.durable_file import write_durably
+from fileserver.model.commands import Cas, Proposal, RemoveUser, SetKey, SetUser
+from fileserver.model.errors import Explained
+from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
+from fileserver.server.member import Member
+from fileserver.server.resources.own_batches import execute_batch
+from fileserver.setup.standalone.environment import BUCKETS, USER, Environment
+from fileserver.store.formats.batches import encode_batch
+from raftnode.eventloop.threads import run_in_thread
+
+ADMINS_NAME: Final = "standalone-admins"
+"""Lists the users that came from the variables, to tell a former admin from users that were added by hand."""
+
+
+async def provision(environment: Environment, member: Member) -> None:
+    """Update the admin, remove former ones, and create missing buckets. Raises ConfigError and OSError."""
+    await member.wait_until_recent()
+    store = member.backend.store
+    admin = environment.user.encode()
+
+    # A name is recorded before its user is created, and forgotten after its user is removed. So wherever a start is
+    # killed, the next one knows every admin to remove, even if the variable has changed again.
+    admins = {admin, *await run_in_thread(_recorded_admins, member.directory)}
+    await run_in_thread(record_admins, member.directory, admins)
+    await _update_admin(member, admin, environment.secret)
+    for name in (ANYONE, *sorted(admins - {admin})):
+        if name in store.users.by_name:
+            await _execute(member, USER, RemoveUser(name))
+    await run_in_thread(record_admins, member.directory, {admin})
+
+    for bucket in environment.buckets:
+        marker = f"{bucket}/".encode()
+        if not store.count(marker):
+            await _execute(member, BUCKETS, Cas(marker, b"", 0))
+
+
+async def _update_admin(member: Member, name: bytes, secret: str) -> None:
+    user = member.backend.store.users.by_name.get(name)
+    if user is None or not _is_current_token(user, secret) or (ADMIN, b"") not in user.permissions:
+        settings = b"%b \n%b" % (ADMIN, token_setting(secret))
+        await _execute(member, USER, SetUser(name, settings, exists=user is not None))
+    if user is None or user.key != secret.encode():
+        await _execute(member, USER, SetKey(name, secret.encode()))
+
+
+def _is_current_token(user: User, token: str) -> bool:
+    return bool(user.token) and user.credential_of(token.encode()) == user.credential
+
+
+async def _execute(member: Member, variable: str, command: Cas | RemoveUser | SetKey | SetUser) -> None:
+    backend = member.backend
+    proposal = Proposal((command,), author=Author(OPERATOR, BY_SERVER))
+    batch = encode_batch([proposal], backend.store.cluster_version, date_us=backend.date.read_us())
+    (result,) = await execute_batch(member.node, member.runtime, batch)
+    if isinstance(result, Explained):
+        why = f"can't set up {command.name.decode()}: {result.message}; start with the previous value to fix that"
+        raise ConfigError(variable, why)
+    assert isinstance(result, int), result
+
+
+def record_admins(directory: Path, names: set[bytes]) -> None:
+    """Save the names in a server's directory, if they have changed."""
+    if names != _recorded_admins(directory):
+        write_durably(directory / ADMINS_NAME, "".join(f"{name.decode()}\n" for name in sorted(names)))
+
+
+def _recorded_admins(directory: Path) -> set[bytes]:
+    try:
+        return set((directory / ADMINS_NAME).read_bytes().split())
+    except FileNotFoundError:
+        return set()

@@ -1,0 +1,232 @@
+"""The image's command ``standalone`` without a runtime: its entry point runs as PID 1, in namespaces of its own."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from fileserver.config import ConfigError
+from fileserver.config.cluster import local_cluster
+from fileserver.setup.directory import SetupError
+from fileserver.setup.standalone.environment import Environment, read_environment
+from fileserver.setup.standalone.volume import open_volume
+from tests.project.deploy.test_deployment import instruction
+from tests.support.clusters import program_command, program_environment, run_program
+from tests.support.processes import Process
+
+SECRET: Final = "7c1e94b0d3a85f26e07b49c2"
+NEW_SECRET: Final = "Zq8/w3+Lr5Tn0xKd7Vb2Hs9="
+ISOLATED: Final = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child")
+GET: Final = """
+import http.client, sys, time, urllib.parse
+url = urllib.parse.urlsplit(sys.argv[1])
+while True:
+    try:
+        connection = http.client.HTTPConnection("127.0.0.2", 8380)
+        connection.request("GET", f"{url.path}?{url.query}", headers={"Host": url.netloc})
+    except ConnectionRefusedError:
+        time.sleep(0.001)
+        continue
+    response = connection.getresponse()
+    if response.status != 503:
+        break
+print(response.status, response.read().decode())
+"""
+"""Sends a request at the first moment that the S3 port allows."""
+
+
+@pytest.fixture(autouse=True)
+def set_variables(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., None]:
+    def set_them(**values: object) -> None:
+        for name, value in values.items():
+            monkeypatch.setenv(f"QUINTET_{name.upper()}", str(value))
+
+    set_them(admin_user="", admin_secret=SECRET, admin_secret_file="", buckets="", hosts="", dir=tmp_path / "volume")
+    return set_them
+
+
+class Container:
+    """A running entry point."""
+
+    def __init__(self, process: Process) -> None:
+        self._process = process
+        self._pid = int(process.stdout.readline())
+
+    def attempt(self, *command: str) -> subprocess.CompletedProcess[str]:
+        enter = ("nsenter", f"--target={self._pid}", "--user", "--net", "--preserve-credentials")
+        return subprocess.run(
+            [*enter, *command], env=program_environment(), capture_output=True, text=True, check=False, timeout=60
+        )
+
+    def run(self, *command: str) -> str:
+        done = self.attempt(*command)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout.strip()
+
+    def fs(self, line: str) -> str:
+        return self.run(*program_command("fs", *line.split()))
+
+    def accepts(self, user: str, token: str) -> bool:
+        return not self.attempt(
+            "env", f"QUINTET_TOKEN={token}", *program_command("fs", "--user", user, "ls")
+        ).returncode
+
+    def get(self, url: str) -> str:
+        return self.run(sys.executable, "-c", GET, url)
+
+    def wait_for(self, path: Path) -> None:
+        while not path.exists():
+            assert self._process.poll() is None
+            time.sleep(0.0005)
+
+    def stop(self, number: int = signal.SIGTERM) -> int:
+        os.kill(self._pid, number)
+        return self._process.wait(30)
+
+
+@contextmanager
+def started() -> Iterator[Container]:
+    has_tools = all(map(shutil.which, ("ip", "unshare", "nsenter")))
+    if not has_tools or subprocess.run([*ISOLATED, "true"], check=False).returncode:
+        pytest.skip("namespaces aren't available")
+    options = [each.replace("/var/lib/quintet", os.environ["QUINTET_DIR"]) for each in instruction("ENTRYPOINT")[1:]]
+    script = 'ip link set lo up; read outer_pid rest </proc/self/stat; echo $outer_pid; exec "$@"'
+    command = [*ISOLATED, "sh", "-ec", script, "sh", *program_command("fileserver", *options, "standalone")]
+    with Process(command, env=program_environment(), stdout=subprocess.PIPE) as process:
+        try:
+            yield Container(process)
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "message"),
+    [
+        ("admin_secret", "", "needs a secret"),
+        ("admin_secret", "minioadmin", "has 10 characters"),
+        ("admin_secret", "minioadmin" * 3, "too easy"),
+        ("admin_secret", f"{SECRET}:", "colon"),
+        ("admin_secret_file", "secret.txt", "both"),
+        ("admin_user", "anyone", "reserved"),
+        ("admin_user", "operator", "reserved"),
+        ("admin_user", "a:b", "invalid"),
+        ("admin_user", "a" * 65, "invalid"),
+        ("buckets", "photos,My_Files", "'My_Files'"),
+        ("buckets", "photos:public", "bucket name"),
+        ("buckets", "photos/old", "bucket name"),
+        ("buckets", "one two", "commas"),
+        ("hosts", "s3:8380", "without a port"),
+        ("hosts", "http://s3", "host name"),
+    ],
+)
+def test_an_invalid_variable_is_named(set_variables, variable, value, message):
+    set_variables(**{variable: value})
+    with pytest.raises(ConfigError, match=message) as raised:
+        read_environment()
+    assert f"QUINTET_{variable.upper()}" in str(raised.value)
+    assert SECRET not in str(raised.value)
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("ending", ["", "\n", "\r\n"])
+def test_a_secret_file_from_any_editor(set_variables, tmp_path, encoding, ending):
+    file = tmp_path / "secret"
+    set_variables(admin_secret="", admin_secret_file=file, buckets=" one, two,\r")
+    with pytest.raises(ConfigError, match="No such file"):
+        read_environment()
+    file.write_bytes((SECRET + ending).encode(encoding))
+    assert read_environment() == Environment("admin", SECRET, buckets=("one", "two"), hosts=())
+
+
+@pytest.mark.parametrize("name", ["cluster.json", "server-1/birth-mark", "server-3/birth-mark", "photos/xl.meta"])
+def test_other_data_is_left_alone(tmp_path, name):
+    file = tmp_path / name
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(local_cluster(nodes=1, host="127.0.0.1", port=8080).to_json())
+    before = sorted(tmp_path.rglob("*"))
+    with pytest.raises(SetupError, match="didn't create"):
+        open_volume(tmp_path, read_environment())
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+@pytest.mark.full
+def test_without_a_secret_nothing_is_written(set_variables, tmp_path):
+    set_variables(admin_secret="")
+    done = run_program("fileserver", "--dir", tmp_path / "volume", "standalone")
+    assert done.returncode == 2
+    assert "QUINTET_ADMIN_SECRET" in done.stderr
+    assert not (tmp_path / "volume").exists()
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("released_only")
+def test_the_first_start(set_variables):
+    set_variables(buckets="photos,uploads,photos", hosts="my_s3")
+    with started() as container:
+        assert "AccessDenied" in container.get("http://my_s3:9000/photos")
+        container.run(sys.executable, *instruction("HEALTHCHECK")[1:])
+        assert container.fs("ls").split() == ["photos/", "uploads/"]
+        assert "QUINTET_HOSTS" in container.get("http://other/photos")
+        peer = container.attempt(sys.executable, "-c", "import socket; socket.create_connection(('127.0.0.2', 9080))")
+        assert "ConnectionRefusedError" in peer.stderr
+        assert container.stop() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("released_only")
+def test_changed_variables_apply_before_the_first_request(set_variables):
+    set_variables(buckets="photos", hosts="s3")
+    with started() as container:
+        container.get("http://s3/")
+        container.fs("write photos/cat meow")
+        container.fs("users add shop --write photos/")
+        container.fs("users add anyone --read photos/")
+        link = container.fs("share photos/cat --endpoint http://s3:9000")
+        container.stop(signal.SIGKILL)
+    with started() as container:
+        assert "AccessDenied" in container.get("http://s3/photos/cat")
+        assert container.get(link) == "200 meow"
+        assert container.stop() == 0
+
+    set_variables(admin_secret=NEW_SECRET, buckets="videos")
+    with started() as container:
+        assert "SignatureDoesNotMatch" in container.get(link)
+        assert not container.accepts("admin", SECRET)
+        assert container.stop() == 0
+
+    set_variables(admin_user="first.last@example.com", hosts="")
+    with started() as container:
+        assert "QUINTET_HOSTS" in container.get(link)
+        assert not container.accepts("admin", NEW_SECRET)
+        assert container.accepts("first.last@example.com", NEW_SECRET)
+        assert container.get(container.fs("share photos/cat")) == "200 meow"
+        assert "videos/" in container.fs("ls")
+        assert "shop" in container.fs("users")
+        container.fs("health")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+@pytest.mark.parametrize("written", ["cluster.json", "server-1/server.log", "server-1/operator-token"])
+def test_an_interrupted_first_start(set_variables, tmp_path, number, written):
+    set_variables(admin_user="former", buckets=",".join(f"bucket-{each}" for each in range(100)))
+    with started() as container:
+        container.wait_for(tmp_path / "volume" / written)
+        status = container.stop(number)
+        if number == signal.SIGTERM:
+            assert status in (0, 128 + number)
+    set_variables(admin_user="root")
+    with started() as container:
+        assert "AccessDenied" in container.get("http://localhost/bucket-99")
+        assert len(container.fs("ls").split()) == 100
+        assert "former" not in container.fs("users")
