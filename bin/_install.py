@@ -102,11 +102,13 @@ def install(prefix: Path, on_path: Path) -> None:
         version = (release / COMPLETE).read_text().strip()
         if previous == release and not is_new:
             print(f"{version} is already installed in {prefix}")
+            report_outdated_units(release)
             return
         remove_unused(prefix / "releases", {release, previous})
     print(f"installed {version} in {prefix}, with quintet-fileserver and quintet-fs in {on_path}")
     if previous != current or (prefix / "pyvenv.cfg").exists():
         print("running servers and mounts keep their release until you restart them; see docs/upgrading.md")
+    report_outdated_units(release)
     found = shutil.which("quintet-fs")
     if found is None:
         tell(f"{on_path} isn't in PATH; add it, or type the programs' full paths")
@@ -182,6 +184,19 @@ def link(path: Path, target: Path) -> None:
         temporary.unlink(missing_ok=True)
         temporary.symlink_to(target)
         temporary.replace(path)
+
+
+def report_outdated_units(release: Path) -> None:
+    """Name the services that still run another release. Restarting a mount breaks open files, so the user decides."""
+    units = set()
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            command = os.fsdecode((process / "cmdline").read_bytes())
+            if command.startswith(f"{release.parent}/") and not command.startswith(f"{release}/"):
+                groups = os.fsdecode((process / "cgroup").read_bytes())
+                units.update(re.findall(r"(?m)/(quintet[^/\n]*\.service)$", groups))
+    for unit in sorted(units):
+        print(f"still on another release until you run: sudo systemctl restart {unit}")
 
 
 def remove_unused(releases: Path, kept: set[Path]) -> None:
