@@ -17,6 +17,8 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from fileserver.mount.fuse.immutable import mutable
+
 DEVICE: Final = "/dev/fuse"
 PROGRAM: Final = "fusermount3"
 _SUBTYPE: Final = "quintet"
@@ -146,7 +148,7 @@ class MountPoint:
             options.append("allow_other")
         ours, theirs = socket.socketpair()
         with ours:
-            with theirs:
+            with theirs, mutable(directory):
                 complaint = self._run("-o", ",".join(options), channel=theirs.fileno())
             _, descriptors, _, _ = socket.recv_fds(ours, 1, 1)
         if not descriptors:
