@@ -59,6 +59,7 @@ MODULES: Final = {
     "admin.users": ("quota", "users"),
     "admin.verify": ("verify",),
     "backups.backup": ("backup", "follow"),
+    "job_logins": ("refresh",),
     "backups.copy": ("copy",),
     "backups.restore": ("restore",),
     "completion": ("complete", "completion"),

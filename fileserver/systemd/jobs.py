@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -12,15 +13,18 @@ from typing import Final
 import attrs
 
 from fileserver.backup.series import belongs_to_series
+from fileserver.host.durable_file import write_durably
 from fileserver.local_cluster.registry import login_path
 from fileserver.mount.fuse.mounting import checked_directory
 from fileserver.systemd import requirements, service
 from fileserver.systemd.ownership import belongs_to
 from fileserver.systemd.requirements import ServiceError
-from fileserver.systemd.unit import adapted, quoted, shipped, this_program
+from fileserver.systemd.unit import adapted, mounts_for, quoted, shipped, this_program
 
 _BACKUP: Final = "quintet-backup"
 _MOUNT: Final = "quintet-mount"
+_LOGIN: Final = "quintet-login"
+_NEEDRESTART: Final = Path("/etc/needrestart/conf.d/quintet.conf")
 
 
 @attrs.frozen
@@ -32,7 +36,7 @@ class Job:
     units: Mapping[str, str]
     """The text of each unit. The first one starts at boot."""
     directories: Sequence[Path]
-    """What the system user has to own."""
+    """What the system user has to write to."""
 
     @property
     def login_path(self) -> Path:
@@ -40,23 +44,61 @@ class Job:
         return login_path(f"/var/lib/{self.name}")
 
     def prepare(self) -> None:
-        """Make the system user and the directories. The job of an earlier run may still be running."""
+        """Create the system user and the directories. The job of an earlier run may still be running."""
         os.umask(0o022)  # Root's own umask may close new parents.
         service.add_user(self.system_user, "Quintet job")
         for directory in (self.login_path.parent, *self.directories):
-            directory.mkdir(0o700, parents=True, exist_ok=True)
-            if not belongs_to(directory, self.system_user):
-                # Backups share their files. Take only the owner's, since a hard link may lead to anybody else's file.
-                service.run("chown", "-hR", f"--from={directory.stat().st_uid}", f"{self.system_user}:", str(directory))
+            self._provide(directory)
 
-    def start(self) -> str:
-        """Install the units, wait until the mount or the first backup has worked, and return the job's last line."""
-        service.enable(self.units, self.login_path, *self.directories)
-        unit = f"{self.name}.service"
+    def _provide(self, directory: Path) -> None:
+        """Create a directory that the job can write to, also on a share that squashes root or has fixed owners."""
+        user = self.system_user
+        if requirements.run_as(user, "mkdir", "-p", "-m", "700", str(directory)).returncode != 0:
+            directory.mkdir(0o700, parents=True, exist_ok=True)
+        if belongs_to(directory, user):
+            return
         try:
-            service.run("systemctl", "start", next(iter(self.units)), unit)
-        except ServiceError:
-            raise service.stopped(service.state(unit).invocation, unit) from None
+            # Backups share their files. Take only the owner's, since a hard link may lead to anybody else's file.
+            service.run("chown", "-hR", f"--from={directory.stat().st_uid}", f"{user}:", str(directory))
+        except ServiceError as error:
+            if requirements.run_as(user, "test", "-w", str(directory)).returncode != 0:
+                raise ServiceError(f"the user {user} can't write to {directory}, and {error}") from None
+
+    @property
+    def _watcher(self) -> str:
+        """The name of the two units that update the login, without a suffix."""
+        return f"{_LOGIN}@{self.name.removeprefix('quintet-').replace('@', '-')}"
+
+    def watching(self, sources: Sequence[Path], arguments: Sequence[str]) -> Job:
+        """Return the job with units that run ``bin/fs`` with these arguments whenever one of the files changes."""
+        first = next(iter(self.units))
+        services = [each for each in self.units if each.endswith(".service")]
+        watched = "\n".join(f"PathChanged={each}" for each in dict.fromkeys(sources))
+        path_lines = {"PartOf": f"PartOf={first}", "PathChanged": watched}
+        service_lines = _lines(self.name, [*arguments, *services]) | {"Before": f"Before={self.name}.service"}
+        units = dict(self.units)
+        units[first] = units[first].replace("\nWants=", f"\nWants={self._watcher}.path ", 1)
+        units[f"{self._watcher}.path"] = adapted(f"{_LOGIN}@.path", path_lines)
+        units[f"{self._watcher}.service"] = adapted(f"{_LOGIN}@.service", service_lines)
+        return attrs.evolve(self, units=units)
+
+    @contextmanager
+    def starting(self) -> Iterator[None]:
+        """Replace the previous job, run the block once it has exited, and wait for the mount or the first backup."""
+        if f"{self._watcher}.path" not in self.units:
+            service.remove(f"{self._watcher}.path", f"{self._watcher}.service")
+        for directory in self.directories:
+            with suppress(ServiceError):  # A share may shut root out.
+                service.run("sync", "-f", str(directory))
+        service.enable(self.units, self.login_path)
+        if f"{self.name}.timer" in self.units:
+            service.run("systemctl", "restart", f"{self.name}.timer")
+        with service.restarting(f"{self.name}.service"):
+            yield
+
+    def last_line(self) -> str:
+        """Return what the job has logged last."""
+        unit = f"{self.name}.service"
         return service.last_words(service.state(unit).invocation, unit)
 
 
@@ -65,7 +107,8 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
     timer = f"{_BACKUP}.timer"
     unit = f"{_BACKUP}.service"
     follower = f"{_BACKUP}-members.service"
-    service.check_installable(this_program("fs"), _BACKUP, timer, unit, follower)
+    retry = f"{_BACKUP}-retry.service"
+    service.check_installable(this_program("fs"), _BACKUP, timer, unit, follower, retry)
     example = "directory, such as /backups/quintet"
     requirements.check_directory(directory, _BACKUP, example)
     if directory.exists() and not belongs_to(directory, _BACKUP):
@@ -75,8 +118,14 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
                     f"the job would get all of {directory}, which also has {name}; choose another {example}"
                 )
     lines = {key: f"{key}={directory}" for key in ("RequiresMountsFor", "ReadWritePaths")}
-    units = {timer: shipped(timer), unit: adapted(unit, lines | _lines(_BACKUP, arguments))}
-    return Job(_BACKUP, _BACKUP, units | {follower: adapted(follower, _lines(_BACKUP, ["follow"]))}, [directory])
+    lines["EnvironmentFile"] = ""
+    units = {
+        timer: shipped(timer),
+        unit: adapted(unit, _lines(_BACKUP, arguments) | lines),
+        follower: adapted(follower, _lines(_BACKUP, ["follow"])),
+        retry: shipped(retry),
+    }
+    return Job(_BACKUP, _BACKUP, units, [directory])
 
 
 def plan_mount(directory: Path, spool: Path | None, arguments: Sequence[str]) -> Job:
@@ -97,8 +146,13 @@ def plan_mount(directory: Path, spool: Path | None, arguments: Sequence[str]) ->
         if directory.exists() and os.listdir(directory):
             raise ServiceError(f"the mount would hide the files in {directory}; choose an empty {example}")
         directories.append(directory)
-    unmount = {"ExecStopPost": f"ExecStopPost=-/bin/fusermount3 -u -z -q {quoted(str(directory))}"}
-    return Job(name, _MOUNT, {unit: adapted(f"{_MOUNT}@.service", _lines(name, arguments) | unmount)}, directories)
+    lines = {
+        "RequiresMountsFor": mounts_for(directory, (spool or Path("/var/tmp")).resolve()),
+        "EnvironmentFile": f"StateDirectory={name}/quintet\nStateDirectoryMode=0700",
+        "ExecStartPre": f"ExecStartPre=-chattr +i {quoted(str(directory))}",
+        "ExecStopPost": f"ExecStopPost=-/bin/fusermount3 -u -z -q {quoted(str(directory))}",
+    }
+    return Job(name, _MOUNT, {unit: adapted(f"{_MOUNT}@.service", _lines(name, arguments) | lines)}, directories)
 
 
 def mount_name(directory: Path) -> str:
@@ -111,9 +165,15 @@ def mount_name(directory: Path) -> str:
 def _lines(name: str, arguments: Sequence[str]) -> dict[str, str]:
     return {
         "Environment": f"Environment=XDG_CONFIG_HOME=/var/lib/{name}",
-        "EnvironmentFile": f"StateDirectory={name}/quintet\nStateDirectoryMode=0700",
         "ExecStart": f"ExecStart={' '.join((*this_program('fs'), *map(quoted, arguments)))}",
     }
+
+
+def exempt_from_needrestart() -> None:
+    """Keep package upgrades from restarting mounts, even if needrestart is installed later."""
+    _NEEDRESTART.parent.mkdir(parents=True, exist_ok=True)
+    comment = "# Restarting a Quintet mount breaks the files that programs have open in it."
+    write_durably(_NEEDRESTART, f"{comment}\n$nrconf{{override_rc}}{{qr(^{_MOUNT})}} = 0;\n1;\n")
 
 
 def allow_others() -> None:

@@ -48,7 +48,7 @@ def check_directory(
     if directory.is_relative_to("/run") or directory.is_relative_to("/tmp"):
         raise ServiceError(f"{directory} would be lost at the next boot; {instead}")
     for parent in reversed(directory.parents):
-        if parent.exists() and _run_as(user, "test", "-x", str(parent)).returncode != 0:
+        if parent.exists() and run_as(user, "test", "-x", str(parent)).returncode != 0:
             raise ServiceError(f"the user {user} may not enter {parent}; run `chmod o+x {parent}`, or {instead}")
 
 
@@ -58,7 +58,7 @@ def check_program(program: Sequence[str], user: str = USER) -> None:
         if why := _why_unusable(path) or _why_unusable(path.resolve()):
             raise ServiceError(f"{why}; {_INSTALL}")
     try:
-        done = _run_as(user, *program, "--version")
+        done = run_as(user, *program, "--version")
     except OSError as error:
         raise ServiceError(f"the user {user} can't run {program[0]}: {error.strerror}; {_INSTALL}") from None
     if done.returncode != 0:
@@ -74,7 +74,7 @@ def _why_unusable(path: Path) -> str | None:
     return None
 
 
-def _run_as(name: str, *command: str) -> subprocess.CompletedProcess[str]:
+def run_as(name: str, *command: str) -> subprocess.CompletedProcess[str]:
     """Run a command with the rights of the service's user, or with those that this user will have."""
     user = group = _NOBODY
     groups = []

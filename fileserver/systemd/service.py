@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+import subprocess
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +20,7 @@ from fileserver.systemd.unit import NAME, Unit, this_program
 
 UNITS: Final = Path("/etc/systemd/system")
 UNIT_FILE: Final = UNITS / NAME
+_POLL_SECONDS: Final = 0.1
 
 
 class ServiceFailedError(ServiceError):
@@ -89,7 +92,7 @@ def check_installable(program: Sequence[str], user: str, *units: str) -> None:
 
 def enable(units: Mapping[str, str], *directories: Path) -> None:
     """Write units, and start the first one at each boot. They and the directories then survive a power cut."""
-    for name, text in units.items():
+    for name, text in reversed([*units.items()]):  # The first one refers to the others.
         write_durably(UNITS / name, text)
         (UNITS / name).chmod(0o644)
     run("systemctl", "enable", next(iter(units)))  # This reloads the units too.
@@ -102,6 +105,37 @@ def stop(*names: str) -> None:
         run("systemctl", "stop", name)
         with suppress(ServiceError):  # systemd forgets a unit that has stopped in good order.
             run("systemctl", "reset-failed", name)
+
+
+def remove(*names: str) -> None:
+    """Stop and delete the units that are installed."""
+    stop(*names)
+    for name in names:
+        (UNITS / name).unlink(missing_ok=True)
+
+
+@contextmanager
+def restarting(name: str) -> Iterator[None]:
+    """Restart a service. Run the block once the previous process has exited, and then wait for the start to succeed.
+
+    Unlike a stop followed by a start, systemd completes a restart even if this process is killed.
+    """
+    with suppress(ServiceError):  # This resets the limit on starts, and fails for a unit that isn't loaded.
+        run("systemctl", "reset-failed", name)
+    previous = state(name).invocation
+    with subprocess.Popen(["systemctl", "restart", name], stderr=subprocess.DEVNULL) as restart:
+        while restart.poll() is None and state(name).invocation == previous:
+            time.sleep(_POLL_SECONDS)
+        yield
+    if restart.returncode != 0:
+        raise stopped(state(name).invocation, name)
+
+
+def start_failed(*names: str) -> None:
+    """Begin to start those of these units that have failed."""
+    for name in names:
+        if requirements.captured(["systemctl", "is-failed", name]).returncode == 0:
+            run("systemctl", "start", "--no-block", name)
 
 
 def stopped(invocation: str, name: str = NAME) -> ServiceFailedError:

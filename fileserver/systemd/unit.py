@@ -62,6 +62,17 @@ def quoted(word: str) -> str:
     return escaped.replace("$", "$$") or '""'
 
 
+def mounts_for(*directories: Path) -> str:
+    """Return the line that makes a unit wait for the file systems of these directories."""
+    words = []
+    for directory in directories:
+        # Unlike ExecStart=, this setting has no escape for control characters.
+        nearest = next(str(each) for each in (directory, *directory.parents) if str(each).isprintable())
+        escaped = re.sub(r'["\\]', r"\\\g<0>", nearest)
+        words.append(f'"{escaped}"')
+    return f"RequiresMountsFor={' '.join(words)}"
+
+
 def this_program(name: str = "fileserver") -> tuple[str, ...]:
     """Return the command that runs a program of this installation, also after an upgrade."""
     environment = Path(sys.prefix)

@@ -31,6 +31,7 @@ COMMANDS_WITHOUT_STEP = {
     "certificates": "it only makes local files, and clusters of init make their own certificates",
     "completion": "it prints a fixed script",
     "complete": "only shells call it, and tests/stage1_fileserver/cli runs real ones",
+    "refresh": "only systemd starts it, and tests/project/deploy runs a real one",
     "follow": "only systemd starts it, as it does the jobs of --service, and tests/project/deploy runs a real one",
     "members add": "machines join a cluster of init with a token, and members replace shares its code",
 }

@@ -487,3 +487,92 @@ def test_jobs_with_other_options_and_with_mistakes(make_machines: MakeMachines, 
         show(machine, "MainPID", "quintet-mount@shop"),
         machine.run("cat /var/lib/quintet-mount@shop/*/*"),
     ) == before
+
+
+def test_a_mount_guards_its_directory_and_waits_for_its_disk(make_machines: MakeMachines) -> None:
+    (machine,) = make_machines(1)
+    mount = "quintet-mount@data-shop.service"
+    machine.run("quintet-fileserver init --service; mkdir /disk /data; mount --bind /disk /data")
+    machine.run("quintet-fs mount shop/ /data/shop --service; echo red >/data/shop/paint")
+    machine.run(f"systemctl stop {mount}")
+    assert "not permitted" in refusal(machine, "echo rows >/data/shop/dump", 1)
+
+    late = "[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nRemainAfterExit=yes\n"
+    late += 'ExecStart=sh -c "until test -e /run/plugged; do sleep 0.2; done"'
+    machine.run(f"echo '{late}' >/etc/systemd/system/late.service")
+    machine.run("echo /disk /data none bind,nofail,x-systemd.requires=late.service >>/etc/fstab")
+    machine.shut_down()
+    machine.start()
+    machine.run("systemctl start quintet; quintet-fs health --wait 1m")
+    assert show(machine, "SubState", mount) == ["dead"]
+    assert "not permitted" in refusal(machine, "echo rows >/disk/shop/dump", 1)
+    machine.run("touch /run/plugged")
+    until("the mount is back", lambda: machine.succeeds("grep red /data/shop/paint"))
+
+    rules = 'do "/etc/needrestart/conf.d/quintet.conf"; print $nrconf{override_rc}{$_} for grep {$ARGV[0] =~ $_}'
+    assert machine.run(f"perl -e '{rules} keys %{{$nrconf{{override_rc}}}}' {mount}") == "0"
+    assert f"systemctl restart {mount}" in machine.run("echo '#' >>quintet/fileserver/__init__.py; quintet/bin/install")
+
+
+def test_jobs_follow_a_rotated_token_and_authority(make_machines: MakeMachines) -> None:
+    (machine,) = make_machines(1)
+    fs = "quintet-fs --user operator"
+    mount = "quintet-mount@mnt-shop"
+    output = machine.run("quintet-fileserver init --service")
+    login = (
+        f"QUINTET_TOKEN={printed('admin token', output)} quintet-fs login {machine.address} --user admin --ca /srv/ca"
+    )
+    log_in = f"install -m 644 /var/lib/quintet/ca.pem /srv/ca; {as_anna(login)}"
+    machine.run(f"{log_in}; {as_anna(BACKUP)}; {fs} users add shop --write shop/ >token")
+    machine.run("quintet-fs --user shop --token-file token mount shop/ /mnt/shop --service")
+    process = show(machine, "MainPID", mount)
+
+    machine.run("echo a-mistake-that-is-not-a-token >token")
+    until("the token is refused", lambda: show(machine, "Result", "quintet-login@mount-mnt-shop") == ["exit-code"])
+    assert not machine.succeeds(f"grep -rFf token /var/lib/{mount}")
+    machine.run(f"{fs} users token shop --keep-old 1h >new; mv new token")
+    until("the token is copied", lambda: machine.succeeds(f"grep -rFf token /var/lib/{mount}"))
+    machine.run(f"{fs} users token shop --from token; echo red >/mnt/shop/paint")
+
+    machine.run(f"quintet-fs certificates new --authority; cat new/ca.pem >>/var/lib/quintet/ca.pem; {log_in}")
+    is_copied = f'for job in {mount} quintet-backup; do grep -rF "$(sed -n 2p new/ca.pem)" /var/lib/$job; done'
+    until("the CA is copied", lambda: machine.succeeds(is_copied))
+    machine.run("cp new/ca.* /var/lib/quintet; systemctl restart quintet; quintet-fs health --wait 1m")
+    machine.run("echo green >/mnt/shop/paint; systemctl start quintet-backup")
+    assert machine.run("cat /backups/quintet/latest/files/shop/paint") == "green"
+    assert show(machine, "MainPID", mount) == process
+
+    machine.run(f"{fs} users token shop >later")
+    until("the mount fails visibly", lambda: show(machine, "SubState", mount) == ["failed"], 300)
+    machine.run("mv later token")
+    until("the mount is back", lambda: machine.succeeds("grep green /mnt/shop/paint"))
+
+
+def test_jobs_survive_a_killed_command_and_a_reboot(make_machines: MakeMachines) -> None:
+    (machine,) = make_machines(1)
+    machine.run(f"quintet-fileserver init --service; {BACKUP}; {MOUNT}; echo red >/mnt/shop/paint")
+    machine.run("quintet-fs --user operator write other/paint red")
+    killer = '#!/bin/sh\ncase "${0##*/} $*" in $STEP) kill -KILL $PPID; esac; exec /bin/${0##*/} "$@"'
+    machine.run(f"mkdir killer; echo '{killer}' | tee killer/systemctl killer/sync; chmod +x killer/*")
+    for step in ("sync*", "*enable*", "*restart*.service"):
+        killed = f"STEP='{step}' PATH=~/killer:$PATH quintet-fs"
+        assert not machine.succeeds(f"{killed} backup --into /backups/quintet --with-keys --service")
+        assert show(machine, "ActiveState", "quintet-backup.timer") == ["active"]
+        machine.run("systemctl start quintet-backup")
+        assert not machine.succeeds(f"{killed} mount other/ /mnt/shop --service")
+        assert machine.run("cat /mnt/shop/paint") == "red"
+    machine.run(f"{BACKUP}; {MOUNT}")
+    assert permissions(machine) == [["machine1-backup", "backup"], ["machine1-mount-mnt-shop", "write", "shop/"]]
+
+    machine.run("echo green >/mnt/shop/paint; systemctl stop quintet-mount@mnt-shop quintet")
+    assert not machine.succeeds("systemctl start quintet-backup")
+    machine.shut_down()
+    machine.start()
+    until("the backup is repeated", lambda: machine.succeeds("grep green /backups/quintet/latest/files/shop/paint"))
+
+    # Without this capability, chown fails as it does on a share that squashes root.
+    machine.run("install -d -m 777 -o nobody /mnt/nas/quintet")
+    machine.run("""printf '#!/bin/sh\nexec setpriv --bounding-set -chown /bin/chown "$@"' >/usr/local/bin/chown""")
+    machine.run("chmod +x /usr/local/bin/chown; quintet-fs backup --into /mnt/nas/quintet --service")
+    assert machine.run("stat -c %U /mnt/nas/quintet") == "nobody"
+    assert machine.run("cat /mnt/nas/quintet/latest/files/shop/paint") == "green"

@@ -10,12 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from fileserver.cli.fs_commands.job_logins import is_safe_source
 from fileserver.cli.service_option import obstacle_in
 from fileserver.model.status import ServerStatus
 from fileserver.systemd.jobs import mount_name
 from fileserver.systemd.ownership import handed_back
 from fileserver.systemd.requirements import HIDDEN, ServiceError, check_directory, check_program
-from fileserver.systemd.unit import NAME, Unit, quoted, shipped
+from fileserver.systemd.unit import NAME, Unit, mounts_for, quoted, shipped
 
 INSTALLED = ("/opt/quintet/bin/quintet-fileserver",)
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
@@ -52,6 +53,18 @@ def test_each_mount_point_has_a_unit_of_its_own() -> None:
 
 def test_an_argument_stays_one_word_of_one_line() -> None:
     assert [*map(quoted, ("", ";", "$HOME", "a b\nUser=root"))] == ['""', r"\x3b", "$$HOME", r"a\x20b\x0aUser=root"]
+
+
+def test_a_mount_waits_for_directories_with_any_name() -> None:
+    line = mounts_for(Path('/mnt/a "b"'), Path("/srv/a\nUser=root"))
+    assert line == r'RequiresMountsFor="/mnt/a \"b\"" "/srv"'
+
+
+def test_a_job_ignores_files_that_others_can_replace(tmp_path: Path) -> None:
+    tmp_path.chmod(0o777)
+    (tmp_path / "ca.pem").touch()
+    assert not is_safe_source(tmp_path / "ca.pem")
+    assert not is_safe_source(Path("/dev/stdin"))
 
 
 def test_another_directory_is_writable_and_mounted_first(tmp_path: Path) -> None:
