@@ -25,6 +25,7 @@ from fileserver.model.contents import loaded_pieces
 from fileserver.model.errors import Reason
 from fileserver.model.settings import ClusterSettings
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
+from raftnode import portable
 
 EVERYTHING: Final = queries.Dump(with_settings=True, with_kept=True, with_origins=True)
 ATTEMPTS: Final = 3
@@ -62,7 +63,7 @@ def save_to_stream(
     stream.flush()
     is_file = stat.S_ISREG(os.fstat(stream.fileno()).st_mode)
     if is_file:
-        os.fsync(stream.fileno())
+        portable.flush(stream.fileno())
     return dump, is_file
 
 

@@ -33,6 +33,7 @@ from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from fileserver.store.tables.kept.dump_view import SEPARATOR
+from raftnode import portable
 
 _BAD_PATH: Final = frozenset(
     (errno.EEXIST, errno.EISDIR, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL, errno.EILSEQ, errno.ENOENT)
@@ -69,7 +70,7 @@ class TreeWriter:
         with open(self._create(MANIFEST.encode()), "wb") as file:
             write_manifest(file, self._manifest(number))
             file.flush()
-            os.fsync(file.fileno())
+            portable.flush(file.fileno())
         if self.copied and self._previous:
             self._copy_unlinked(self._previous)
         if self._flushes_each:
@@ -174,13 +175,13 @@ class TreeWriter:
                     written += os.write(descriptor, piece[written:])
                 unflushed_bytes += written
                 if self._flushes_each and unflushed_bytes >= UNFLUSHED_BYTES_MAX:
-                    os.fsync(descriptor)
+                    portable.flush(descriptor)
                     unflushed_bytes = 0
             if mtime_ns:
                 with suppress(OSError):  # Some network file systems have no times, or give all files to one owner.
                     os.utime(descriptor, ns=(mtime_ns, mtime_ns))
             if self._flushes_each and is_final:
-                os.fsync(descriptor)
+                portable.flush(descriptor)
             found = os.fstat(descriptor)
             if not found.st_size:
                 os.close(os.dup(descriptor))  # Only a second close makes rclone upload an empty file before it returns.

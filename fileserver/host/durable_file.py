@@ -15,8 +15,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from raftnode import portable
+
 _UNSUPPORTED: Final = frozenset(
-    (errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM)
+    (errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EPERM)
 )
 """How file systems say that they can't flush directories. EROFS isn't among these: it is how ext4 reports a failure."""
 
@@ -47,7 +49,7 @@ def new_file(path: Path, mode: int = 0o600, *, replace: bool, is_personal: bool 
                 fcntl.flock(file, fcntl.LOCK_EX)
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            portable.flush(file.fileno())
         _check_free(path, replace)
         temporary.replace(path)
     except BaseException as error:
@@ -130,7 +132,7 @@ def flush_directory(path: Path | str, dir_fd: int | None = None) -> None:
     """Make new names permanent, on file systems that support it."""
     try:
         with opened_directory(path, dir_fd=dir_fd) as descriptor:
-            os.fsync(descriptor)
+            portable.flush(descriptor)
     except OSError as error:
         if error.errno not in _UNSUPPORTED:
             raise

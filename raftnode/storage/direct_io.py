@@ -25,6 +25,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from raftnode import portable
 from raftnode.buffers import Chunk
 
 BLOCK_BYTES: Final = 4096
@@ -87,7 +88,7 @@ class DirectFile:
             buffer[filled:written_end] = _ZEROS[: written_end - filled]
             self._write(written_end, start)
         if not self._write_flags:
-            os.fdatasync(self._handle)
+            portable.flush_data(self._handle)
         kept_bytes = filled % BLOCK_BYTES
         if kept_bytes:
             buffer[:kept_bytes] = buffer[filled - kept_bytes : filled]

@@ -20,6 +20,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Protocol
 
+from raftnode import portable
 from raftnode.buffers import Chunk
 from raftnode.storage.direct_io import DirectFile, make_direct, make_plain
 
@@ -30,7 +31,7 @@ _SET_FLAGS = 0x40086602  # FS_IOC_SETFLAGS in linux/fs.h
 _NO_COPY_ON_WRITE = 0x00800000  # FS_NOCOW_FL
 _ALLOCATES = hasattr(os, "posix_fallocate")
 _CANNOT_FLUSH_DIRECTORY = frozenset(
-    {errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOSYS, errno.EOPNOTSUPP}
+    {errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
 )
 """How systems say that directories can't be opened or flushed. PostgreSQL ignores these errors, too."""
 
@@ -164,7 +165,7 @@ class OsFileSystem:
         self._end_appending(handle)
         written = os.pwritev(handle, buffers, offset)
         if flush:
-            os.fdatasync(handle)
+            portable.flush_data(handle)
         return written
 
     def append(self, handle: int, buffers: Sequence[Chunk], offset: int, *, zeros_after: int = 0) -> None:
@@ -210,7 +211,7 @@ class OsFileSystem:
 
     def flush(self, handle: int) -> None:
         """See FileSystem."""
-        os.fdatasync(handle)
+        portable.flush_data(handle)
 
     def truncate(self, handle: int, size_bytes: int) -> None:
         """See FileSystem."""
@@ -247,7 +248,7 @@ class OsFileSystem:
         try:
             handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
-                os.fsync(handle)
+                portable.flush(handle)
             finally:
                 os.close(handle)
         except OSError as error:

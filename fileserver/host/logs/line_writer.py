@@ -11,6 +11,7 @@ from threading import Condition, Thread
 from typing import Final
 
 from fileserver.host.logs.log_file import LogFile
+from raftnode import portable
 
 LINES_MAX: Final = 10_000
 """Most lines to keep while none can be written."""
@@ -90,7 +91,7 @@ class LineWriter:
                 descriptor = target if isinstance(target, int) else target.descriptor()
                 _write_all(descriptor, unwritten)
                 if permanent or not lines:  # Without lines, this is a retry.
-                    os.fsync(descriptor)
+                    portable.flush(descriptor)
             # A partly written batch is completed later, so that no line stays truncated. A batch of which nothing was
             # written is dropped, except for its permanent lines, so that a full disk doesn't exhaust the memory too.
             is_begun = len(unwritten) < len(data)

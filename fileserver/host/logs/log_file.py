@@ -15,6 +15,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from raftnode import portable
+
 OLDER_FILES: Final = 3
 _STANDARD_OUTPUTS: Final = (1, 2)
 
@@ -93,6 +95,6 @@ class LogFile:
                 else:
                     others.write(line)
             kept.flush()
-            os.fsync(kept.fileno())
+            portable.flush(kept.fileno())
             os.replace(kept.name, self._path)
             self._kept_bytes = kept.tell()
