@@ -139,7 +139,7 @@ def evidence_steps(workers: int, pytest_options: list[str], sample: int | None) 
         options.append(f"--sample={sample % tiers.SAMPLES}")
         count = min(SAMPLED_SEEDS, SEEDS)
         first = sample % (SEEDS - count + 1)
-    waiting = pytest_command(max(workers - 1, 1), "-m", "evidence and not (computing or alone)", *options)
+    waiting = pytest_command(max(workers - 1, 1), "-m", "evidence and not (computing or alone or platforms)", *options)
     # With their low priority, these tests get hardly any processor time while the scenarios run.
     patience = ("--timeout=3600", "-o", "faulthandler_timeout=3700")
     computing = pytest_command(min(workers, 2), "--dist=worksteal", *patience, "-m", "computing", *options)
