@@ -8,7 +8,6 @@ Invariants
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import re
 import secrets
@@ -32,9 +31,11 @@ from fileserver.backup.sources import DirectorySource
 from fileserver.backup.tree_writer import TreeWriter
 from fileserver.client import Client
 from fileserver.client.sync.file_systems import FileSystems
-from fileserver.host.durable_file import flush_directory, hand_tree_to, make_directories, opened_directory
+from fileserver.host.durable_file import flush_directory, make_directories, opened_directory
 from fileserver.model import queries
 from fileserver.model.values import replace
+from fileserver.platforms import file_locks
+from fileserver.platforms.owners import hand_tree_to
 
 LATEST: Final = "latest"
 _TIME: Final = "%Y-%m-%dT%H%M%SZ"
@@ -89,7 +90,7 @@ def locked_series(directory: Path, warn: Callable[[str], None]) -> Iterator[Seri
     make_directories(directory)
     with opened_directory(directory) as descriptor:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            file_locks.lock(descriptor, waits=False)
         except BlockingIOError:
             raise OSError(errno.EBUSY, "another backup into this directory is running: wait until it ends") from None
         except OSError as error:

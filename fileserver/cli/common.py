@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -22,6 +22,7 @@ from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import advice_as_typed, as_typed
+from fileserver.platforms import console
 
 _STANDARD_ERROR: Final = 2
 CONTEXT_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -54,6 +55,8 @@ class Program(click.Command):
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click."""
         _open_standard_streams()
+        console.prepare_output()
+        options["windows_expand_args"] = False  # Click would expand *, ~ and $X even in names and content.
         _name_programs(self)
         try:
             try:
@@ -165,7 +168,7 @@ def fail(message: str, status: Exit = Exit.UNUSABLE) -> NoReturn:
 
 def ended_as_by_interrupt() -> AbstractContextManager[None]:
     """Raise KeyboardInterrupt in the ``with`` block on SIGINT, SIGTERM and SIGHUP, so that the block can clean up."""
-    return handled_signals(_interrupt, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    return handled_signals(_interrupt, *console.stop_signals())
 
 
 @contextmanager
@@ -191,11 +194,7 @@ def handled_signals(handler: Callable[[int, FrameType | None], None] | int, *num
 
 def hangup_needs_terminal() -> AbstractContextManager[None]:
     """Ignore SIGHUP in the ``with`` block unless there is a terminal to lose. Logrotate sends it to mean "reload"."""
-    try:
-        os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
-    except OSError:
-        return handled_signals(signal.SIG_IGN, signal.SIGHUP)
-    return nullcontext()
+    return handled_signals(signal.SIG_IGN, *console.reload_signals())
 
 
 def _interrupt(number: int, _frame: FrameType | None) -> NoReturn:
@@ -204,8 +203,7 @@ def _interrupt(number: int, _frame: FrameType | None) -> NoReturn:
 
 def end_by_signal(number: int) -> NoReturn:
     """End the program at once, as an unhandled signal would."""
-    signal.signal(number, signal.SIG_DFL)
-    signal.raise_signal(number)
+    console.die_of(number)
     os._exit(Exit.SIGNALLED + number)  # The first process of a container ignores the signal.
 
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 import unicodedata
 from typing import Final, TextIO
 
+from fileserver.platforms.console import is_interactive
+
 _CONTROLS: Final = frozenset({"Cc", "Zl", "Zp"})
 """Unicode's categories of control characters and line separators."""
 _INVISIBLE: Final = _CONTROLS | {"Cf", "Cs"}
@@ -19,7 +21,7 @@ _JOINERS: Final = frozenset("\u200c\u200d")
 
 def is_terminal(stream: TextIO | None) -> bool:
     """Return whether somebody is looking at what is written to the stream."""
-    return stream is not None and not stream.closed and stream.isatty()
+    return stream is not None and not stream.closed and is_interactive(stream)
 
 
 def one_line(text: str, stream: TextIO | None) -> str:

@@ -22,7 +22,6 @@ from typing import Any, Final
 
 from fileserver.config import Address, ConfigError
 from fileserver.local_cluster.local_server import CONTACT_NAME, LocalServer
-from fileserver.server.directory import pidfile
 from raftnode.network.tls.files import TlsFiles
 
 USUAL_SERVERS: Final = tuple(Address("127.0.0.1", port) for port in range(8080, 8085))
@@ -174,8 +173,14 @@ def _latest_first(folder: Callable[[], Path]) -> list[Path]:
 
 def _is_linked_server_running(link: Path) -> bool:
     with suppress(OSError):
-        return link.name.endswith(f"-{pidfile.holder(link / 'pid')}")
+        return link.name.endswith(f"-{_holder(link / 'pid')}")
     return False
+
+
+def _holder(pid_file: Path) -> int | None:
+    from fileserver.server.directory import pidfile  # noqa: PLC0415 - only machines that run servers can load it
+
+    return pidfile.holder(pid_file)
 
 
 def _tidied(folder: Path, is_running: Callable[[Path], object]) -> Path:
@@ -209,6 +214,6 @@ def _servers_if_running(path: Path) -> tuple[Address, ...]:
     """Return the addresses from a cluster's file; none if the cluster doesn't run or the file is damaged."""
     with suppress(OSError, ValueError, KeyError, TypeError):
         entry: dict[str, Any] = json.loads(path.read_bytes())
-        if any(pidfile.holder(Path(each)) for each in entry["pid_files"]):
+        if any(_holder(Path(each)) for each in entry["pid_files"]):
             return tuple(map(Address.parse, entry["servers"]))
     return ()

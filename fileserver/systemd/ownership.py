@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from fileserver.host.durable_file import hand_tree_to
+from fileserver.platforms.owners import hand_tree_to
 
 USER: Final = "quintet"
 """The user in the servers' units."""

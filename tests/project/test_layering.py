@@ -18,6 +18,7 @@ FOLDERS = {
     "fileserver": (
         "build",
         "lazy",
+        "platforms",
         "config",
         "model",
         "store",

@@ -113,8 +113,10 @@ class ClusterAccess:
 
     def apply_login_before_sudo(self) -> None:
         """Under ``sudo``, apply the invoking user's login, unless root has a login."""
+        from fileserver.platforms.owners import is_root  # noqa: PLC0415 - few commands need it
+
         user = os.environ.get("SUDO_USER")
-        if user and os.geteuid() == 0 and not os.path.exists(login_path()):
+        if user and is_root() and not os.path.exists(login_path()):
             self.apply_login(login_path(os.path.expanduser(f"~{user}/.config")))
 
     def follow_rotations(self) -> None:

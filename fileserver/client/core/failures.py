@@ -127,7 +127,10 @@ def raise_if_from_alarm(error: OSError) -> None:
     """
     import signal  # noqa: PLC0415 - it takes time, and only failures need it
 
-    handler_code = getattr(signal.getsignal(signal.SIGALRM), "__code__", None)
+    alarm = getattr(signal, "SIGALRM", None)
+    if alarm is None:  # Windows has no such signal.
+        return
+    handler_code = getattr(signal.getsignal(alarm), "__code__", None)
     trace = error.__traceback__
     while trace is not None:
         if trace.tb_frame.f_code is handler_code:

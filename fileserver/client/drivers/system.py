@@ -28,7 +28,8 @@ RECEIVE_BYTES: Final = 120 * 1024
 _DROPPED_BYTES_MIN: Final = 256 * 1024
 _SSL_WANT_READ: Final = 2
 """What a socket with TLS says instead of BlockingIOError. Importing its constant would take time."""
-_LEASE_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+if sys.platform != "win32":
+    _LEASE_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class SystemDriver:
@@ -46,7 +47,10 @@ class SystemDriver:
             self._encryption = encryption.Encryption(tls)
 
     def lease_time(self) -> float:
-        return time.clock_gettime(_LEASE_CLOCK)
+        if sys.platform == "win32":
+            return time.monotonic()  # There it keeps counting while the machine sleeps.
+        else:
+            return time.clock_gettime(_LEASE_CLOCK)
 
 
 class SocketChannel:

@@ -108,10 +108,10 @@ def _as_file(text: str) -> Iterator[str]:
             file.flush()
             yield str(_OPEN_FILES / str(file.fileno()))
     else:
-        with tempfile.NamedTemporaryFile("w", encoding="ascii") as named:
-            named.write(text)
-            named.flush()
-            yield named.name
+        with tempfile.TemporaryDirectory() as directory:  # Windows can't open a temporary file a second time.
+            path = Path(directory, "pem")
+            path.write_text(text, encoding="ascii")
+            yield str(path)
 
 
 def _unusable(contents: TlsContents, error: ssl.SSLError) -> CertificateError:

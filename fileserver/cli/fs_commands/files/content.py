@@ -20,6 +20,7 @@ from fileserver.cli.common import PathOption, fail, warn
 from fileserver.cli.terminal import is_terminal
 from fileserver.client.streaming.local_file import COLLECTED_BYTES_MAX, ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
+from fileserver.platforms.console import END_OF_INPUT
 
 _READ_BYTES: Final = 1024 * 1024
 _STANDARD_INPUT: Final = "-"
@@ -69,7 +70,7 @@ def _read_input(may_be_empty: bool) -> bytes | Readable:
     if sys.stdin is None:
         fail("standard input is closed, and no CONTENT is given")
     if is_typed:
-        click.echo("Type the content, then press ^D.", err=True)
+        click.echo(f"Type the content, then press {END_OF_INPUT}.", err=True)
     source = _Input(sys.stdin.buffer, "standard input")
     content = source.typed() if is_typed else source.content()
     if content == b"" and not may_be_empty:

@@ -1,0 +1,1 @@
+"""What differs between Linux, macOS and Windows, behind plain functions. Each module has one job."""
