@@ -13,16 +13,17 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import BinaryIO, Final, TypeAlias
+from typing import BinaryIO, Final, TypeAlias, cast
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.backup.dumps import DumpedFiles, items_in
 from fileserver.backup.manifest import MANIFEST, Manifest, Record
 from fileserver.backup.salvaging import Salvage
-from fileserver.host.durable_file import opened_directory
+from fileserver.client.streaming.local_file import is_pipe
 from fileserver.model.answers import FilePage
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import File, Name
+from fileserver.platforms.held_directory import HeldDirectory
 from fileserver.protocol.reply_parser import Item, Streamed
 
 
@@ -80,7 +81,7 @@ def opened(place: Place, *, is_read_once: bool = False, salvages: bool = False) 
             source: OpenBackup = stack.enter_context(closing(DirectorySource(place)))
         else:
             file = stack.enter_context(place.open("rb")) if isinstance(place, Path) else place
-            needs_copy = not file.seekable() and (salvages or not is_read_once)
+            needs_copy = not _can_rewind(file) and (salvages or not is_read_once)
             source = _FileSource(stack.enter_context(_spooled(file)) if needs_copy else file)
         if salvages:
             source.salvage()
@@ -98,7 +99,7 @@ class _FileSource(OpenBackup):
 
     def __init__(self, file: BinaryIO) -> None:
         self._file: Final = file
-        self._start: Final = file.tell() if file.seekable() else None
+        self._start: Final = file.tell() if _can_rewind(file) else None
 
     def _rewind(self, *, passes_damage: bool = False) -> None:
         if self._start is not None:
@@ -145,7 +146,8 @@ class DirectorySource(OpenBackup):
 
     def __init__(self, path: Path) -> None:
         with ExitStack() as stack:
-            self.descriptor: Final = stack.enter_context(opened_directory(path))
+            self._directory: Final = stack.enter_context(closing(HeldDirectory(path)))
+            self.descriptor: Final = self._directory.descriptor
             try:
                 self.manifest: Final = Manifest(stack.enter_context(self._open(MANIFEST.encode())))
             except FileNotFoundError:
@@ -222,20 +224,15 @@ class DirectorySource(OpenBackup):
     def _damaged(self, record: Record, why: str) -> DamagedContent:
         """Change the file's time, which all of its hard links share, so that no later backup links to it."""
         try:
-            with suppress(FileNotFoundError, NotADirectoryError), ExitStack() as stack:
+            with suppress(FileNotFoundError, NotADirectoryError):
                 # Root may check a backup of another user, whose symbolic links must not lead to root's files.
-                folder = self.descriptor
-                *parents, name = record.path.split(b"/")
-                for each in parents:
-                    folder = os.open(each, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder)
-                    stack.callback(os.close, folder)
-                os.utime(name, (0, 0), dir_fd=folder, follow_symlinks=False)
+                self._directory.reset_times(record.path)
         except OSError:
             why += "; remove it from the latest backup, so that the next one fetches it again"
         return DamagedContent(f"{record.path.decode(errors='replace')} {why}")
 
     def _open(self, path: bytes) -> BinaryIO:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=self.descriptor)
+        descriptor = self._directory.open(path)
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             os.close(descriptor)
             raise OSError(errno.EINVAL, "Not a regular file")
@@ -260,6 +257,10 @@ class DirectorySource(OpenBackup):
                     yield FilePage([(name, file._replace(size=record.size, content=b"".join(self.pieces(record))))], 0)
 
 
+def _can_rewind(file: BinaryIO) -> bool:
+    return file.seekable() and not is_pipe(file)
+
+
 @contextmanager
 def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
     """Yield a copy of the stream in a temporary file, which has no name and so can't be left behind."""
@@ -272,4 +273,4 @@ def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
                 copy.close()
             why = f"can't keep a copy in {tempfile.gettempdir()} ({error.strerror}): set TMPDIR to another directory"
             raise OSError(error.errno, why) from error
-        yield copy
+        yield cast("BinaryIO", copy)  # On Windows it is a wrapper with the same methods.

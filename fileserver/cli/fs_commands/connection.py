@@ -320,7 +320,7 @@ def _author() -> bytes:
     if name is None:
         try:
             user = getpass.getuser()
-        except (OSError, KeyError):  # The user has an id, but no name.
-            user = str(os.getuid())
+        except (OSError, KeyError, ImportError):  # The user has no name.
+            user = str(os.getuid()) if hasattr(os, "getuid") else "unknown"
         name = "".join(each for each in f"{user}@{socket.gethostname()}" if "!" <= each <= "~")[:USER_BYTES_MAX]
     return os.fsencode(name)

@@ -12,13 +12,21 @@ from typing import Any, Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Flag, Task, run
 from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
-from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.client.drivers.system import (
+    RECEIVE_BYTES,
+    SIGNALS_INTERRUPT_WAITS,
+    SocketChannel,
+    SystemDriver,
+    prepare,
+)
 from fileserver.client.forks import process_id
 from fileserver.config import Address
 
 T = TypeVar("T")
 _WAIT_SECONDS_MAX: Final = 1e6
 """Sockets and locks don't support longer timeouts than a few weeks."""
+_SLICE_SECONDS: Final = 0.25
+"""How long Ctrl+C can go unnoticed where signals don't interrupt waits."""
 
 
 class BlockingDriver(SystemDriver):
@@ -33,7 +41,7 @@ class BlockingDriver(SystemDriver):
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
 
     def event(self) -> Flag:
-        return _Event()
+        return _Event() if SIGNALS_INTERRUPT_WAITS else _SlicedEvent()
 
     def spawn(self, function: Callable[[], Awaitable[None]], name: str) -> Task:
         return _Thread(function, name)
@@ -60,7 +68,8 @@ class BlockingDriver(SystemDriver):
             connected = self._encryption.wrap(connected, server)
             with self._encryption.handshake(connected.close, server):
                 connected.do_handshake()
-        return _Channel(connected, server, self._encryption)
+        channel = _Channel if SIGNALS_INTERRUPT_WAITS else _SlicedChannel
+        return channel(connected, server, self._encryption)
 
 
 class _Channel(SocketChannel):
@@ -90,6 +99,31 @@ class _Event:
 
     async def wait(self, seconds: float = math.inf) -> bool:
         return self._event.wait(None if seconds > _WAIT_SECONDS_MAX else max(seconds, 0))
+
+
+class _SlicedChannel(_Channel):
+    """Waits in short slices, between which Python can raise KeyboardInterrupt."""
+
+    async def receive(self, seconds: float) -> bytes:
+        deadline = time.monotonic() + seconds
+        while deadline - time.monotonic() > _SLICE_SECONDS:
+            try:
+                return await super().receive(_SLICE_SECONDS)
+            except TimeoutError as error:
+                if error.errno is not None:  # The connection itself has timed out.
+                    raise
+        return await super().receive(_timeout(deadline - time.monotonic()))
+
+
+class _SlicedEvent(_Event):
+    """Waits like `_SlicedChannel`."""
+
+    async def wait(self, seconds: float = math.inf) -> bool:
+        deadline = time.monotonic() + seconds
+        while deadline - time.monotonic() > _SLICE_SECONDS:
+            if await super().wait(_SLICE_SECONDS):
+                return True
+        return await super().wait(deadline - time.monotonic())
 
 
 class _Thread:

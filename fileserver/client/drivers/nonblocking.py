@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import ssl
 from abc import ABC, abstractmethod
@@ -12,7 +11,7 @@ from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Channel
 from fileserver.client.core.failures import NoConnectionError
-from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare, socket_error
 from fileserver.config import Address
 
 T = TypeVar("T")
@@ -103,7 +102,7 @@ class NonBlockingDriver(SystemDriver, ABC):
             except BlockingIOError:
                 await self._channel(connected, endpoint, None).wait(seconds, is_sending=True)
                 if number := connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-                    raise OSError(number, os.strerror(number)) from None
+                    raise socket_error(number) from None
             prepare(connected)
         except BaseException:
             connected.close()

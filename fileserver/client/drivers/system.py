@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 RECEIVE_BYTES: Final = 120 * 1024
 """From 128 KiB on, malloc maps and unmaps memory for each reply."""
+SIGNALS_INTERRUPT_WAITS: Final = os.name != "nt"
+"""On Windows, Python notices Ctrl+C only after a wait for a socket or a lock has ended."""
 _DROPPED_BYTES_MIN: Final = 256 * 1024
 _SSL_WANT_READ: Final = 2
 """What a socket with TLS says instead of BlockingIOError. Importing its constant would take time."""
@@ -64,7 +66,7 @@ class SocketChannel:
         self._unread = b""
         """Bytes that `is_quiet` has received, since TLS can't peek. `receive` returns them first."""
         self._readable: Final = select.poll() if hasattr(select, "poll") else None  # Eventlet removes it.
-        if self._readable is not None:
+        if sys.platform != "win32" and self._readable is not None:
             self._readable.register(connected, select.POLLIN)
 
     def is_quiet(self) -> bool:
@@ -104,6 +106,16 @@ class SocketChannel:
         """Raise the server's objection to our certificate, if that is why receiving has failed."""
         if self._encryption is not None and (refusal := self._encryption.refusal(error, self._server)):
             raise refusal from error
+
+
+def socket_error(number: int) -> OSError:
+    """Return the exception for a value of SO_ERROR."""
+    if sys.platform == "win32":
+        import ctypes  # noqa: PLC0415 - strerror doesn't know Winsock's numbers
+
+        return ctypes.WinError(number)
+    else:
+        return OSError(number, os.strerror(number))
 
 
 def prepare(connected: socket.socket) -> None:

@@ -60,7 +60,7 @@ def parse_date(text: str, *, needs_zone: bool = False) -> datetime | None:
             return naive.replace(tzinfo=zone)
         candidates = {naive.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1)}
         readings = [each.astimezone(zone) for each in sorted(candidates)]
-    except (ValueError, OverflowError) as error:
+    except (ValueError, OverflowError, OSError) as error:  # Windows has no local times before 1970.
         raise ValueError(f"{text!r} is not a valid date: {error}") from None
     if name and zone is None:  # An abbreviation such as CST stands for several zones, so only the local one counts.
         readings = [each for each in readings if each.tzname() == name.upper() and each.replace(tzinfo=None) == naive]

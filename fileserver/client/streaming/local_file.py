@@ -36,6 +36,14 @@ class Writable(Protocol):
         """Write the bytes, or return how many of them were written."""
 
 
+def is_pipe(file: Any) -> bool:
+    """Return whether a file is a pipe. On Windows, pipes claim to be seekable, and seeking silently does nothing."""
+    try:
+        return stat.S_ISFIFO(os.fstat(file.fileno()).st_mode)
+    except _NO_DESCRIPTOR:
+        return False
+
+
 class ChangeGuard:
     """Notices if a file on disk changes while it is read, so that a mix of two versions is never stored.
 
@@ -114,6 +122,8 @@ class FileReader(_LocalFile):
 
     async def position(self) -> int:
         """Return the file's position; 0 if it has none, like a pipe."""
+        if is_pipe(self._file):
+            return 0
         try:
             return int(await self._perform(partial(self._call, "tell")))
         except (AttributeError, NotImplementedError, OSError, ValueError):
@@ -121,6 +131,8 @@ class FileReader(_LocalFile):
 
     async def _measure(self, read_bytes: int) -> bool:
         if not (hasattr(self._file, "seekable") and await self._call("seekable")):
+            return False
+        if is_pipe(self._file):
             return False
         self._start = await self._call("tell") - read_bytes
         await self._call("seek", 0, io.SEEK_END)

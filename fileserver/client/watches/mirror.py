@@ -329,7 +329,8 @@ def _divert_lookups() -> None:
         mirror._files = {}  # noqa: SLF001 - the class is in this module
 
 
-os.register_at_fork(after_in_child=_divert_lookups)
+if hasattr(os, "register_at_fork"):  # Windows can't fork.
+    os.register_at_fork(after_in_child=_divert_lookups)
 
 
 class Mirror(_MirrorBase):
