@@ -18,6 +18,7 @@ from typing import Final
 
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
+from fileserver.platforms import support
 
 PROGRAMS: Final = {
     "start_cluster": "Start a cluster on this machine.",
@@ -55,6 +56,10 @@ def _usage() -> str:
 
 def run(name: str, typed_name: str) -> None:
     """Load and run a program. Its help shows ``typed_name``, the command that the user has typed."""
+    refusal = support.needs_unix(typed_name)
+    if refusal and name != "fs":
+        print(refusal, file=sys.stderr)
+        sys.exit(Exit.UNUSABLE)
     if name == "start_cluster" or (name == "fileserver" and _TASKS.isdisjoint(sys.argv[1:2])):
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, lambda *_: os._exit(0))

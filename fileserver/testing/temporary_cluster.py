@@ -10,18 +10,23 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
 from fileserver.config import DEFAULT_CLUSTER_NAME, Address, ClusterConfig, ConfigError, parse_config
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, client_files, make_certificates
-from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare
-from fileserver.local_cluster.launcher import LocalCluster, NotReady, reserve_server
-from fileserver.local_cluster.readiness import Statuses
 from fileserver.model.users import OPERATOR
+from fileserver.platforms import support
 from fileserver.server.directory.operator_token import read_operator_token
 from raftnode.network.tls.files import TlsFiles
+
+_REFUSAL: Final = support.needs_unix("a temporary cluster")
+# Windows can't load the server. A conftest.py that imports this module mustn't break a project's other tests there.
+if TYPE_CHECKING or _REFUSAL is None:
+    from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare
+    from fileserver.local_cluster.launcher import LocalCluster, NotReady, reserve_server
+    from fileserver.local_cluster.readiness import Statuses
 
 _WATCHDOG: Final = Path(__file__).with_name("watchdog.py")
 _LOG_LINES: Final = 20
@@ -154,6 +159,8 @@ def cluster(nodes: int = 1, *, tls: bool | Mapping[str, Any] = False, **settings
         ValueError: an argument is invalid.
         ClusterError: the cluster can't be started.
     """
+    if _REFUSAL is not None:
+        raise ClusterError(_REFUSAL)
     if nodes < 1:
         raise ValueError(f"nodes must be at least 1, not {nodes}")
     if "servers" in settings:

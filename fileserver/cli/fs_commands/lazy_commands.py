@@ -5,9 +5,19 @@ from __future__ import annotations
 from collections import UserDict
 from collections.abc import Iterable, Mapping
 from importlib import import_module
-from typing import Any
+from typing import Any, Final
 
 import click
+
+from fileserver.cli.common import fail
+from fileserver.platforms import support
+
+_LINUX_ONLY: Final = {
+    "lock": ", or use Client.lock in Python",
+    "mount": ", or copy files with put and get",
+    "refresh": "",
+}
+"""The commands that other platforms can't even import, with the alternatives that their refusals add."""
 
 
 class LazyCommands(UserDict[str, Any]):
@@ -20,8 +30,17 @@ class LazyCommands(UserDict[str, Any]):
     def __getitem__(self, name: str) -> click.Command:
         """Return a command. Raises KeyError."""
         entry = self.data[name]
+        refusal = support.needs_linux(name)
+        if refusal and name in _LINUX_ONLY:
+            return _refusing(name, refusal + _LINUX_ONLY[name])
         if isinstance(entry, str):
             members = vars(import_module(f".{entry}", __package__)).values()
             self.data[name] = next(each for each in members if isinstance(each, click.Command) and each.name == name)
         command: click.Command = self.data[name]
         return command
+
+
+def _refusing(name: str, refusal: str) -> click.Command:
+    """Return a command that fails with this message, whatever its arguments are."""
+    settings = {"ignore_unknown_options": True, "allow_extra_args": True}
+    return click.Command(name, settings, lambda: fail(refusal), help=refusal, short_help="Needs Linux.", hidden=True)

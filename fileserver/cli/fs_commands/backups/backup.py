@@ -29,6 +29,7 @@ from fileserver.model import queries
 from fileserver.model.errors import DENIED
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.values import replace
+from fileserver.platforms import support
 
 _STANDARD_OUTPUT: Final = ("-", "/dev/stdout", "/dev/fd/1")
 _WHEN_FULL: Final = ": remove the oldest backups there with rm -r, since --keep acts only after a new one is complete"
@@ -72,7 +73,11 @@ def backup(
     """
     query = replace(EVERYTHING, with_keys=with_keys)
     refuse_remote_target(str(into or file or ""))
+    if service and (refusal := support.needs_linux("--service")):
+        fail(f"{refusal}, or use this system's own scheduler")
     if into is not None:
+        if refusal := support.needs_unix("backup --into"):
+            fail(f"{refusal}, or back up to a FILE")
         if file is not None or overwrite:
             raise click.UsageError("--into always makes a new directory, so it takes neither FILE nor --overwrite")
         if service:
