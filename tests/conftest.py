@@ -4,6 +4,7 @@ import faulthandler
 import fcntl
 import gc
 import os
+import resource
 import signal
 import subprocess
 import sys
@@ -55,8 +56,16 @@ def pytest_configure() -> None:
     # A command in the background ignores SIGINT, and so would the programs that it starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    _allow_open_files(4096)
     opt_in_by_default()
     forks.install()
+
+
+def _allow_open_files(count: int) -> None:
+    """Raise the limit on open files. Shells on macOS allow 256, and one test alone connects 500 clients."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft < count:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(count, hard), hard))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -198,6 +207,8 @@ def mount() -> Iterator[Mount]:
         if place not in mounted:
             mounted.append(place)
 
+    if sys.platform != "linux":
+        pytest.skip("needs Linux for tmpfs")
     if os.geteuid() != 0:
         pytest.skip("needs to mount file systems, which takes root")
     yield run

@@ -1,10 +1,12 @@
 """The plugin for pytest that prints one line for each reason to skip, with what to install.
 
 Pytest's own list, which ``-rs`` still shows, repeats a reason for every place that gives it. A test that lacks a
-program should give the reason "PROGRAM isn't installed".
+program should give the reason "PROGRAM isn't installed". One that can't run on macOS names what it lacks there, as in
+``@pytest.mark.linux("/proc")``.
 """
 
 import re
+import sys
 from collections import Counter
 
 import pytest
@@ -12,6 +14,7 @@ import pytest
 _DEBIAN_PACKAGES = {
     "aws": "awscli",
     "fusermount3": "fuse3",
+    "ld": "binutils",
     "losetup": "mount",
     "mkfs.exfat": "exfatprogs",
     "mount.exfat-fuse": "exfat-fuse",
@@ -19,11 +22,15 @@ _DEBIAN_PACKAGES = {
     "node": "nodejs",
     "php-memcached": "php-cli php-memcached",
     "promtool": "prometheus",
+    "qemu-aarch64": "qemu-user",
     "systemd-analyze": "systemd",
+    "wine": "wine wine64",
 }
 """The packages that aren't named after their program."""
 _OTHER_SOURCES = {
+    "apt-get": "use Debian",
     "atheris": "pip install atheris",
+    "micromamba": "install it from conda-forge",
     "tofu": "install OpenTofu",
     "uv": "pipx install uv",
 }
@@ -37,6 +44,13 @@ def _explain(reason: str) -> list[str]:
         advice = _OTHER_SOURCES.get(program, f"on Debian: apt install {package}")
         lines.append(f"{program} isn't installed; {advice}")
     return lines or [reason]
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    needs_linux = item.get_closest_marker("linux")
+    if needs_linux:
+        (feature,) = needs_linux.args
+        item.add_marker(pytest.mark.skipif(sys.platform != "linux", reason=f"needs Linux for {feature}"), append=False)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -6,7 +6,12 @@ import pytest
 
 from tests.platforms import wine
 
-pytestmark = [pytest.mark.evidence, pytest.mark.platforms, pytest.mark.timeout(900)]  # The first test downloads.
+pytestmark = [
+    pytest.mark.linux("Wine, qemu and the imitation"),
+    pytest.mark.evidence,
+    pytest.mark.platforms,
+    pytest.mark.timeout(900),
+]  # The first test downloads.
 
 
 @pytest.fixture(scope="session")

@@ -25,7 +25,7 @@ from tests.product.model import MAX_FILE_BYTES, Broken, Model, require
 from tests.support import forks, prepared_servers
 from tests.support.clusters import program_environment
 from tests.support.mounts import Mounted
-from tests.support.processes import Process
+from tests.support.processes import Process, state_of
 
 PATIENCE_SECONDS = int(os.environ.get("PRODUCT_PATIENCE", "90"))
 """Only a failure waits this long."""
@@ -111,7 +111,7 @@ class Login(NamedTuple):
 def _is_running(machine: Path) -> bool:
     with suppress(OSError, ValueError, StopIteration):
         pid = int(next(machine.glob("server-*/pid")).read_text())
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] in "RSD"
+        return state_of(pid) in {"R", "S", "D", "I", "U"}  # The last two are kinds of sleep on macOS.
     return False
 
 

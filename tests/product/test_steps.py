@@ -33,6 +33,7 @@ def test_a_bug_can_still_be_planted(name):
         assert (ROOT / "fileserver" / file).read_text().count(right) == 1, "adapt planted_bugs.py to the new code"
 
 
+@pytest.mark.linux("/proc")
 @pytest.mark.slow
 @pytest.mark.timeout(280)
 def test_the_lines_of_an_example_have_the_same_effect_in_a_shell(tmp_path_factory):

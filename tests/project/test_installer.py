@@ -10,7 +10,7 @@ from bin._make_environment import this_python
 from tests.support.clusters import ROOT
 from tests.support.processes import Process
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.linux("bin/install")]
 
 
 def environments(directory: Path, *names: str) -> list[Path]:

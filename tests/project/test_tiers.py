@@ -184,6 +184,7 @@ def test_plain_pytest_runs_in_parallel(run):
 
 
 @pytest.mark.parametrize(("switch", "is_forked"), [("", True), ("1", False)])
+@pytest.mark.linux("subreapers")
 def test_one_switch_turns_forking_off(tmp_path, switch, is_forked):
     (tmp_path / "probe.py").write_text("import sys; print('fileserver.cli.fs' in sys.modules)")
     starter = (

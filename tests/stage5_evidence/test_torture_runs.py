@@ -17,7 +17,7 @@ from tests.stage5_evidence.torturing import torture
 from tests.support.clusters import eventually, program_command, program_environment
 from tests.support.mounts import require_mounts
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.linux("/proc")]
 
 
 def test_failovers_are_measured() -> None:

@@ -10,6 +10,8 @@ from tests.support.clusters import Cluster, noise
 from tests.support.line_client import change, connected
 from tests.support.scraping import scrape
 
+pytestmark = pytest.mark.linux("/proc")
+
 MIB = 1 << 20
 GETS = 4
 

@@ -215,6 +215,7 @@ async def measure(cluster: Cluster, case: Case) -> dict[str, Counter[str]]:
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
+@pytest.mark.linux("/proc")
 async def test_requests_cost_no_more_than_they_did(counted: Cluster, case: Case) -> None:
     await counted.leader()
     if case.is_signed_in:
@@ -225,6 +226,7 @@ async def test_requests_cost_no_more_than_they_did(counted: Cluster, case: Case)
 
 
 @pytest.mark.slow
+@pytest.mark.linux("/proc")
 async def test_secure_writes_cost_no_more_than_they_did(tmp_path: Path) -> None:
     with counting(tmp_path, 3, tls=LOCAL_TLS, history_bytes=_SMALL_HISTORY_BYTES) as cluster:
         await cluster.leader()
@@ -251,6 +253,7 @@ async def check_limits(cluster: Cluster, case: Case) -> None:
         assert trio.current_time() < deadline, f"{case} is over its limits by {excess}: {costs}"
 
 
+@pytest.mark.linux("/proc")
 async def test_idle_servers_wake_only_for_heartbeats_and_a_few_timers(tmp_path: Path) -> None:
     """A busy machine makes them wake less often per second, not more."""
     heartbeats_per_second, timers_per_second = 10, 8

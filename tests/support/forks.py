@@ -13,7 +13,7 @@ A forked program differs from a new process in these ways:
 
 Tests that depend on these use the fixture ``new_processes``. Scripts in ``bin/`` are never forked, and neither are
 commands whose options or environment would change how Python starts. ``TEST_WITHOUT_FORKS=1 bin/test`` turns all
-forking off, which shows whether it is the cause of a failure.
+forking off, which shows whether it is the cause of a failure. It is always off on macOS, which has no subreapers.
 
 The template runs this file, also for earlier releases, so the file must import only the standard library.
 """
@@ -65,7 +65,7 @@ _MESSAGE_BYTES: Final = 1 << 17
 _PR_SET_NAME: Final = 15
 _PR_SET_CHILD_SUBREAPER: Final = 36
 
-_prctl: Final = ctypes.CDLL(None).prctl
+_prctl: Final = getattr(ctypes.CDLL(None), "prctl", None)
 _fork_exec: Final = subprocess._fork_exec  # noqa: SLF001 - the last step of Popen, and the same from Python 3.11 on
 _lock: Final = threading.Lock()
 _templates: Final[dict[tuple[Path, bool], socket.socket]] = {}
@@ -96,7 +96,7 @@ class _Request(NamedTuple):
 
 def install() -> None:
     """Let this process fork programs from now on. A template starts when it is needed, and ends with this process."""
-    if not os.environ.get(SWITCH):
+    if _prctl is not None and not os.environ.get(SWITCH):
         _divert(may_start_templates=True)
 
 

@@ -33,6 +33,8 @@ _guards: Final[set[subprocess.Popen[bytes]]] = set()
 @cache
 def why_no_mounts() -> str | None:
     """Return what keeps this user from mounting on this machine."""
+    if sys.platform != "linux":
+        return "only Linux can"
     try:
         check_system()
         with tempfile.TemporaryDirectory() as directory:

@@ -3,6 +3,8 @@
 import os
 import signal
 import subprocess
+import sys
+from pathlib import Path
 from threading import Event
 from types import TracebackType
 from typing import Any, Final
@@ -24,6 +26,17 @@ class Process(subprocess.Popen[Any]):
             except subprocess.TimeoutExpired:
                 self.kill()
         super().__exit__(kind, error, traceback)
+
+
+def state_of(pid: int) -> str:
+    """Return the letter that ``ps`` shows for a process's state, or nothing if the process is gone."""
+    if sys.platform != "linux":
+        listed = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True, check=False)
+        return listed.stdout.strip()[:1]
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    except OSError:
+        return ""
 
 
 def run_with_limit(command: list[str], seconds_max: float, *, after: Event | None = None, **options: Any) -> int | None:

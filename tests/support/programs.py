@@ -115,6 +115,9 @@ def is_running(pid: int) -> bool:
 
 def children(pid: int) -> list[int]:
     """Return the ids of a process's child processes, without the template that only forked programs have."""
+    if sys.platform != "linux":
+        listed = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, check=False)
+        return [int(child) for child in listed.stdout.split()]
     found = []
     for thread in Path(f"/proc/{pid}/task").glob("*"):
         with suppress(OSError):  # It may have ended.

@@ -3,6 +3,7 @@
 import fcntl
 import os
 import re
+import sys
 from contextlib import suppress
 from pathlib import Path
 from threading import Thread
@@ -28,6 +29,7 @@ class Holder(NamedTuple):
 
 @step("lock", weight=1.5, opens=True, name=NAMES, makes_room=(True, True, False))
 def take_lock(world, name, makes_room):
+    assume(sys.platform == "linux")
     path = world.top + name
     if makes_room and name in world.model.tree.data_under(""):
         world.expect(world.fs("delete", path), Intent({name: None}))

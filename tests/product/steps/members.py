@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import sys
 
 from tests.product.clusters import await_servers, eventually
 from tests.product.model import NAMES, File, Intent, require
@@ -101,6 +102,7 @@ def join_with_ended_invitation(world, ending):
 @step(weight=0.5, is_costly=True, count=(1, 2, 3))
 def move_machines(world, count):
     """Give machines new addresses while they are stopped. The first one's configuration lists all."""
+    assume(sys.platform == "linux")  # macOS has only one loopback address.
     assume(not world.main.left_behind)
     _begin(world)
     main = world.main
@@ -135,6 +137,7 @@ def recover(world, place, is_hidden):
     """Lose all servers but one, and make a cluster of the survivor. The others can't find a hidden one's peer port."""
     main = world.main
     assume(len(main.machines) > 2 and not main.left_behind)
+    assume(not is_hidden or sys.platform == "linux")
     assume(not is_hidden or member(world, place).address.startswith("127.0.0.1:"))
     _begin(world)
     survivor = world.notes["survivor"] = member(world, place)

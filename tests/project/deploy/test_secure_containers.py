@@ -21,6 +21,8 @@ from tests.support.clusters import program_command, program_environment
 from tests.support.processes import Process
 from tests.support.programs import awaited, invoke, one_line
 
+pytestmark = pytest.mark.linux("GNU tools")
+
 VOLUME: Final = "/var/lib/quintet"
 RUNTIME: Final = """
 docker() { shift; [ $1 != exec ] || inside "$@"; }

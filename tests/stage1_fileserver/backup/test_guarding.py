@@ -222,6 +222,7 @@ def test_backups_work_on_an_rclone_mount(rclone):
 
 
 @pytest.mark.parametrize("rclone", ["off"], indirect=True)
+@pytest.mark.linux("O_PATH")
 def test_backups_can_be_read_and_removed_right_after_rclone_has_renamed_them(client, rclone, monkeypatch, capsys):
     """The kernel keeps the entries that are in use when rclone drops them, which may be late on a busy machine."""
     rename = Path.rename

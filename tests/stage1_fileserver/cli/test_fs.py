@@ -97,6 +97,7 @@ def test_fs_accepts_only_plain_times(number: str) -> None:
 @pytest.mark.parametrize(
     "command", first(2, [["read", "fs/full"], ["stat", "fs/full"], ["list"], ["status"], ["status", "--json"]])
 )
+@pytest.mark.linux("/dev/full")
 def test_fs_has_an_exit_status_for_output_that_cannot_be_written(fs: Run, alone: Address, command: list[str]) -> None:
     """It differs from the statuses for requests that weren't carried out."""
     fs("write", "fs/full", "x")

@@ -84,6 +84,7 @@ def test_a_backup_is_not_overwritten_by_accident(fs: Run, tmp_path: Path) -> Non
 
 
 @pytest.mark.full
+@pytest.mark.linux("prlimit")
 def test_a_backup_that_cannot_be_written(fs: Run, alone: Address, tmp_path: Path) -> None:
     fs("write", "backup/large", content=LARGE)
     done = program("fs", "--servers", str(alone), "backup", tmp_path / "missing" / "backup")
@@ -112,6 +113,7 @@ def test_an_interrupted_backup_leaves_nothing_behind(fs: Run, tmp_path: Path, nu
 
 @pytest.mark.full
 @pytest.mark.parametrize("arguments", [("restore", "b", "--only", "t/"), ("get", "t/", "out")])
+@pytest.mark.linux("namespaces")
 def test_a_signal_is_no_success_for_the_first_process_of_a_container(
     tmp_path: Path, arguments: tuple[str, ...]
 ) -> None:

@@ -63,6 +63,7 @@ def test_keys_are_saved_only_on_request_and_with_their_permission(
     assert check(tmp_path / "again").settings.keys == {b"root": key}
 
 
+@pytest.mark.linux("/dev/full")
 def test_only_a_backup_on_disk_counts(fs: Run, root: Client, alone: Address, tmp_path: Path) -> None:
     before, arguments = root.status()["last_backup"], ("--servers", str(alone), "backup", "-")
     assert fs("backup", tmp_path / "missing" / "backup").returncode == 6

@@ -55,6 +55,7 @@ def type_lines(shell, directory, environment, setup, lines):
 
 @pytest.mark.full
 @pytest.mark.parametrize("shell", first(1, SHELLS))
+@pytest.mark.linux("setsid")
 def test_tab_completes_commands_and_names(shell, alone, tmp_path, pytestconfig):
     if shutil.which(shell) is None:
         pytest.skip(f"{shell} isn't installed")

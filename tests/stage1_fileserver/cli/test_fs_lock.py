@@ -22,7 +22,7 @@ from fileserver.config import Address
 from tests.support.processes import Process
 from tests.support.programs import Run, one_line
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.linux("fs lock")]
 
 
 @pytest.mark.parametrize(

@@ -139,6 +139,7 @@ def test_mistakes_change_nothing(fs: Run, client: Client) -> None:
     assert [file.path for file in client.list()] == ["t/f"]
 
 
+@pytest.mark.linux("file names that aren't UTF-8")
 def test_put_reports_what_it_cannot_store(fs: Run, client: Client) -> None:
     deep = "/".join(["d" * 250] * 4) + "/" + "f" * 30
     make_files(Path("in"), {"good": b"x", deep: b"x", "bad\udcff/inner": b"x", "huge": bytes(FILE_BYTES_MAX + 1)})
@@ -522,6 +523,7 @@ def test_whichever_checksum_is_stored_tells_builds_apart(fs: Run, client: Client
     assert changes(fs("put", "in", "t/", "--json")) == ["put t/f"]
 
 
+@pytest.mark.linux("extended attributes")
 def test_a_large_file_without_a_checksum_is_downloaded_only_once(fs: Run, client: Client) -> None:
     try:
         os.setxattr(".", "user.test", b"")
@@ -705,6 +707,7 @@ def test_put_of_what_another_program_wrote_pushes_out_no_version(fs, client):
 
 
 @pytest.mark.usefixtures("fs")
+@pytest.mark.linux("/dev/full")
 def test_a_log_on_a_full_disk_stops_neither_the_transfer_nor_the_command(client: Client, running: Server) -> None:
     client.write("t/a", "x")
     with Path("/dev/full").open("wb") as log:

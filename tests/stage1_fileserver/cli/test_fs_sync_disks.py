@@ -86,6 +86,7 @@ def test_a_failed_flush_keeps_the_old_content(fs: Run, running: Server, client: 
     assert (done.returncode, contents(Path("out")), Path("ran").exists()) == (2, old, False)
 
 
+@pytest.mark.linux("/proc")
 def test_a_lost_write_is_noticed_although_another_program_has_heard_of_it(
     fs: Run, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,6 +149,7 @@ def test_a_replaced_file_keeps_its_owner_and_group(fs: Run, client: Client) -> N
 
 @pytest.mark.full
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+@pytest.mark.linux("extended attributes")
 def test_another_group_does_not_get_the_permissions_of_a_lost_one(fs: Run, running: Server, client: Client) -> None:
     make_files(Path("out"), {"key": b"old"})
     try:
@@ -161,6 +163,7 @@ def test_another_group_does_not_get_the_permissions_of_a_lost_one(fs: Run, runni
         assert (contents(Path("out")), modes("out")["key"]) == ({"key": content}, "600")
 
 
+@pytest.mark.linux("extended attributes")
 def test_a_replaced_file_keeps_its_access_control_list(fs: Run, client: Client) -> None:
     """Without the list, the permissions of its one user would go to the whole group."""
     make_files(Path("out"), {"key": b"old"})
@@ -176,6 +179,7 @@ def test_a_replaced_file_keeps_its_access_control_list(fs: Run, client: Client) 
 
 
 @pytest.mark.full
+@pytest.mark.linux("setpriv")
 def test_single_files_need_no_permission_to_list_their_directory(fs: Run, running: Server) -> None:
     make_files(Path("private"), {"key": b"x"})
     Path("private").chmod(0o300)
@@ -186,6 +190,7 @@ def test_single_files_need_no_permission_to_list_their_directory(fs: Run, runnin
 
 
 @pytest.mark.full
+@pytest.mark.linux("setpriv")
 def test_an_unreadable_source_deletes_nothing(fs: Run, running: Server, client: Client) -> None:
     make_files(Path("in"), {"f": b"x"})
     write(client, {"t/f": b"x"})
@@ -194,6 +199,7 @@ def test_an_unreadable_source_deletes_nothing(fs: Run, running: Server, client: 
 
 
 @pytest.mark.full
+@pytest.mark.linux("setpriv")
 def test_read_only_directories_are_filled_and_stay_read_only(fs: Run, running: Server, client: Client) -> None:
     client.write("t/d/", b"", attributes={"mode": "40555"})
     for name in ("first", "second"):
@@ -245,6 +251,7 @@ def test_a_trip_over_exfat_changes_no_mode_and_loses_no_link(fs: Run, exfat: Pat
 
 @pytest.mark.full
 @pytest.mark.parametrize(("name", "mode"), [("unreadable", 0), ("bad\udcff", 0o755)])
+@pytest.mark.linux("file names that aren't UTF-8")
 def test_put_keeps_the_only_copy_of_what_was_renamed(
     fs: Run, running: Server, client: Client, name: str, mode: int
 ) -> None:

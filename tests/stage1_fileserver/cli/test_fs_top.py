@@ -47,6 +47,7 @@ def clients_of(site: tuple[Server, dict[str, str]], protocol: str) -> dict[str, 
     return {each["user"]: each for each in lines if each["protocol"] == protocol}
 
 
+@pytest.mark.linux("several loopback addresses")
 def test_an_http_client_has_its_own_address_and_only_a_proven_user(site: tuple[Server, dict[str, str]]) -> None:
     address = site[0].address(port="http")
 

@@ -184,6 +184,7 @@ def test_an_unclear_expiry_is_refused(fs, typed):
     assert (done.returncode, b"a duration such as" in done.stderr) == (2, True)
 
 
+@pytest.mark.linux("fs lock")
 def test_a_lock_takes_durations(fs, client):
     client.write("held", "somebody", expires_in_seconds=600)
     assert fs("lock", "--wait", "1ms", "--lease", "2m", "held", "true").returncode == 3

@@ -163,6 +163,7 @@ def test_fileserver_refuses_the_directory_of_another_server(tmp_path: Path) -> N
         ("torture", "--artifacts", "/proc/x"),
     ],
 )
+@pytest.mark.linux("/proc")
 def test_an_unwritable_path_is_refused_before_any_work_begins(arguments: tuple[str, ...]) -> None:
     done = invoke(*arguments)
     assert (done.returncode, one_line(done)) == (2, "/proc/x: No such file or directory")
@@ -202,6 +203,7 @@ def test_torture_without_faults_must_be_requested_explicitly() -> None:
         (1, "tests.stage5_evidence.fuzzing.cli", ["parser", "--inputs", "1"]),
     ],
 )
+@pytest.mark.linux("/dev/full")
 def test_output_that_cannot_be_written_is_reported_in_one_line(status: int, module: str, arguments: list[str]) -> None:
     done = redirected(">/dev/full", module, *arguments)
     assert (done.returncode, one_line(done)) == (status, "No space left on device")

@@ -55,6 +55,7 @@ def test_fs_succeeds_when_its_reader_exits(arguments: tuple[str, ...]) -> None:
     assert (done.returncode, done.stderr) == (0, b"")
 
 
+@pytest.mark.linux("/dev/full")
 def test_fs_keeps_its_exit_status_when_its_error_message_cannot_be_written() -> None:
     done = in_shell('"$@" 2>/dev/full', "-m", "fileserver.cli.fs", "--servers", "127.0.0.1:1", "read", "a")
     assert done.returncode == 4

@@ -121,6 +121,7 @@ async def test_threads_can_take_and_close_connections_at_the_same_time() -> None
             nursery.start_soon(in_thread, work)
 
 
+@pytest.mark.linux("epoll")
 def test_a_program_may_have_no_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     """`eventlet.monkey_patch` removes it."""
     monkeypatch.delattr(select, "poll")

@@ -361,6 +361,7 @@ async def test_unreachable_servers_are_given_up_early(nobody: Address) -> None:
     assert time.monotonic() - started_at < 30
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_a_client_that_is_connected_to_itself_has_reached_no_server(monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens if the system gives a client the port of the server that is down."""
     host = "127.0.0.77"  # No other program gets a port of this address by chance.

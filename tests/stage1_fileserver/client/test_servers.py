@@ -85,6 +85,7 @@ def silent_dns_server(hosts: Hosts) -> Iterator[None]:
     is_over.set()
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_a_name_can_stand_for_several_servers(hosts: Hosts, frozen: Frozen) -> None:
     """If one of them fails, the next connection leads to another."""
     port = frozen.address.port

@@ -24,6 +24,7 @@ async def test_killing_a_restarted_server_without_a_process_id_fails(tmp_path: P
             await wait_for_end(server)
 
 
+@pytest.mark.linux("waitid")
 def test_a_zombie_is_not_running() -> None:
     with Process(["sleep", "60"]) as process:
         assert is_running(process.pid)

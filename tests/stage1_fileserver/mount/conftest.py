@@ -13,6 +13,8 @@ from fileserver.config import Address
 from tests.support.mounts import Mounted, limited, make_mount, require_mounts  # noqa: F401 - fixtures
 from tests.support.standalone import standalone_server
 
+pytestmark = pytest.mark.linux("FUSE")
+
 _numbers = itertools.count(1)
 
 

@@ -193,7 +193,7 @@ def test_rwf_append_works_across_machines_on_a_file_opened_for_appending(a: Path
     assert (a / "log").read_bytes() == b"here there"
 
 
-@pytest.mark.parametrize("flags", [os.O_SYNC, os.O_DSYNC | os.O_DIRECT, os.O_DSYNC | os.O_APPEND])
+@pytest.mark.parametrize("flags", [os.O_SYNC, os.O_DSYNC | getattr(os, "O_DIRECT", 0), os.O_DSYNC | os.O_APPEND])
 def test_a_synchronous_write_is_saved_when_it_returns(a: Path, client: Client, folder: str, flags: int) -> None:
     with open(os.open(a / "file", os.O_WRONLY | os.O_CREAT | flags), "wb", buffering=0) as file:
         fcntl.fcntl(file, fcntl.F_SETFL, flags & ~os.O_APPEND)

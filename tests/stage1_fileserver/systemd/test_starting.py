@@ -14,6 +14,8 @@ from fileserver.config import Address
 from fileserver.systemd import notify
 from fileserver.systemd.starting import await_addresses, restarted_after_crash
 
+pytestmark = pytest.mark.linux("systemd")
+
 ELSEWHERE = [("client port", Address("192.0.2.1", 8080))]
 """An address for documentation, which no machine has. The tests only try to bind to it."""
 

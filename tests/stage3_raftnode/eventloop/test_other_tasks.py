@@ -44,6 +44,7 @@ def beside_loop(task: Callable[[EventLoop], Awaitable[None]], turn: Callable[[],
     return passes.count
 
 
+@pytest.mark.linux("/proc")
 async def test_the_descriptor_of_trios_epoll_is_found() -> None:
     """Otherwise servers still work, but much more slowly."""
     assert os.readlink(f"/proc/self/fd/{trio_descriptor()}") == "anon_inode:[eventpoll]"

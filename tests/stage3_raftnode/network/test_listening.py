@@ -44,6 +44,7 @@ def local(host: str) -> tuple[int, tuple[object, ...]]:
     return socket.AF_INET, (host, 0)
 
 
+@pytest.mark.linux("several loopback addresses")
 def test_addresses_that_are_repeated_or_missing_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
     addresses_are(monkeypatch, MISSING, local("127.0.0.1"), local("127.0.0.1"), local("127.0.0.2"))
     sockets = open_sockets("name", 0, backlog=1)
@@ -70,6 +71,7 @@ def test_the_address_that_is_not_missing_decides_about_the_error(monkeypatch: py
             open_sockets("name", 80, backlog=1)
 
 
+@pytest.mark.linux("several loopback addresses")
 def test_a_port_in_use_on_one_of_the_addresses_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise some clients would reach the other program."""
     with socket.create_server(("127.0.0.2", 0)) as other:

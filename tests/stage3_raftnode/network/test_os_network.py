@@ -179,6 +179,7 @@ async def reached_by(name):
     return link.remote
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_an_answer_that_comes_too_late_serves_the_next_attempt(name_server):
     with socket.create_server(("127.0.0.2", 0)) as server:
         async with trio.open_nursery() as attempt:
@@ -193,6 +194,7 @@ async def test_an_answer_that_comes_too_late_serves_the_next_attempt(name_server
         assert reached == "127.0.0.2"
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_a_name_server_that_answers_is_believed(name_server, monkeypatch):
     monkeypatch.setattr(os_network, "ATTEMPT_SECONDS", 60)
     for host in ("127.0.0.2", "127.0.0.3"):
@@ -208,6 +210,7 @@ async def test_a_name_server_that_answers_is_believed(name_server, monkeypatch):
     "error",
     [socket.gaierror(socket.EAI_AGAIN, "down"), socket.gaierror(socket.EAI_FAIL, "down"), OSError(errno.EIO, "down")],
 )
+@pytest.mark.linux("several loopback addresses")
 async def test_the_last_address_is_used_while_the_resolver_fails(name_server, monkeypatch, error):
     monkeypatch.setattr(os_network, "ATTEMPT_SECONDS", 60)
     name = f"failing{error.errno}.test"
@@ -221,6 +224,7 @@ async def test_the_last_address_is_used_while_the_resolver_fails(name_server, mo
         assert await reached_by(name) == "127.0.0.2"
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_lookups_that_hang_leave_threads_for_the_disk(name_server):
     trio.to_thread.current_default_thread_limiter().total_tokens = 1
     with socket.create_server(("127.0.0.2", 0)) as server:
@@ -230,6 +234,7 @@ async def test_lookups_that_hang_leave_threads_for_the_disk(name_server):
     assert name_server.waiting <= 1
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_an_address_that_does_not_answer_does_not_hide_the_next_one(name_server) -> None:
     kind = (socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     with (

@@ -110,10 +110,11 @@ async def refusal(ours: Network, theirs: Network, caplog: pytest.LogCaptureFixtu
     [
         ("other", "127.0.0.1", UNTRUSTED),
         ("expired", "127.0.0.1", f"{INVALID}certificate has expired"),
-        (
+        pytest.param(
             ".",
             "127.0.0.2",
             "its certificate isn't valid: IP address mismatch, certificate is not valid for '127.0.0.2'",
+            marks=pytest.mark.linux("several loopback addresses"),
         ),
     ],
 )

@@ -11,6 +11,7 @@ from raftnode.eventloop.clock import WakingClock
 from raftnode.node.trio_runtime import TrioRuntime, monotonic_us
 
 
+@pytest.mark.linux("CLOCK_BOOTTIME")
 def test_the_clock_advances_while_the_machine_is_suspended(monkeypatch: pytest.MonkeyPatch) -> None:
     now = {time.CLOCK_BOOTTIME: 5000.0, time.CLOCK_MONOTONIC: 100.0}
     monkeypatch.setattr(time, "clock_gettime", now.__getitem__)

@@ -68,6 +68,7 @@ def test_appending_to_a_file_written_in_another_way(system: OsFileSystem, path: 
     assert path.read_bytes()[:6010] == b"a" * 4990 + b"b" * 10 + bytes(1000) + b"c" * 10
 
 
+@pytest.mark.linux("O_DIRECT")
 def test_only_appends_are_direct(system: OsFileSystem, path: Path) -> None:
     handle = system.open(path, OpenMode.CREATE)
     system.append(handle, [b"abc"], 0)
@@ -96,6 +97,7 @@ def test_without_direct_writes(system: OsFileSystem, path: Path, monkeypatch: py
 
 
 @pytest.mark.parametrize("missing", ["flag", "9p", "fuse.mergerfs", "virtiofs", "overlay", "nfs4", ""])
+@pytest.mark.linux("fdatasync")
 def test_without_writes_that_flush_each_one_is_flushed(
     system: OsFileSystem, path: Path, monkeypatch: pytest.MonkeyPatch, missing: str
 ) -> None:
@@ -139,6 +141,7 @@ def test_errors_other_than_missing_support_are_raised(
     system.close(handle)
 
 
+@pytest.mark.linux("O_DIRECT")
 def test_direct_mode_is_accepted_but_direct_writes_are_refused(
     system: OsFileSystem, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -64,6 +64,7 @@ def test_every_write_is_flushed_where_the_flag_for_it_does_nothing(system: OsFil
         assert file.calls == ["write", "flush"] * 3
 
 
+@pytest.mark.linux("fdatasync")
 def test_a_system_whose_writes_cannot_flush(
     system: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -102,6 +103,7 @@ def test_reserved_space_reads_as_zeros(
     system.close(handle)
 
 
+@pytest.mark.linux("posix_fallocate")
 def test_a_file_system_that_cannot_reserve_space(
     system: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -160,13 +162,13 @@ def test_a_directory_that_cannot_be_flushed(
 
 
 def test_a_lock_is_exclusive_until_its_handle_is_closed(system: OsFileSystem, tmp_path: Path) -> None:
-    open_files = len(os.listdir("/proc/self/fd"))
+    open_files = len(os.listdir("/dev/fd"))
     handle = system.lock(tmp_path / "lock")
     with pytest.raises(BlockingIOError):
         system.lock(tmp_path / "lock")
     system.close(handle)
     system.close(system.lock(tmp_path / "lock"))
-    assert len(os.listdir("/proc/self/fd")) == open_files
+    assert len(os.listdir("/dev/fd")) == open_files
 
 
 def test_random_bytes_differ(system: OsFileSystem) -> None:

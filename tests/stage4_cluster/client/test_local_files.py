@@ -164,6 +164,7 @@ def test_the_streams_of_asyncio(cluster, plain):
     assert plain.read("piped").content == LARGE
 
 
+@pytest.mark.linux("pipe2")
 def test_files_that_would_lose_content_are_refused(cluster, plain):
     class Async:
         async def read(self, _size):

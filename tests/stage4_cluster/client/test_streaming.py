@@ -137,6 +137,7 @@ def test_a_pipe_is_sent_once_and_as_one_change(cluster):
         assert client.read("piped").content == LARGE[: 3 * MIB]
 
 
+@pytest.mark.linux("/dev/full")
 def test_problems_with_files_change_nothing(client):
     class Shrinking(io.BytesIO):
         def read(self, size):

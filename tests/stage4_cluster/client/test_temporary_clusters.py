@@ -73,6 +73,7 @@ def test_the_fixture_has_all_ports_and_the_settings(quintet_cluster):
         quintet_cluster.address(1, "ftp")
 
 
+@pytest.mark.linux("/proc")
 def test_servers_are_killed_stopped_and_restarted():
     with testing.cluster(3) as cluster, Client(cluster.servers) as client:
         client.write("a", "x")
@@ -130,6 +131,7 @@ def test_clusters_start_in_parallel_in_event_loops_and_outlive_their_threads(tmp
             write_and_read(each.result())
 
 
+@pytest.mark.linux("/proc")
 def test_nothing_is_left_if_the_test_process_is_killed():
     command = [sys.executable, "-c", ABANDONED]
     with Process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, process_group=0) as process:
@@ -140,6 +142,7 @@ def test_nothing_is_left_if_the_test_process_is_killed():
         await_removal(directory)
 
 
+@pytest.mark.linux("/proc")
 def test_a_failed_start_is_explained_with_the_log(tmp_path, monkeypatch):
     (tmp_path / "cbor2.py").write_text("raise ImportError('a broken library')")
     monkeypatch.syspath_prepend(tmp_path)

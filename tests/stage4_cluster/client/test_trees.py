@@ -76,6 +76,7 @@ def test_single_files_and_default_names(client, source, top, tmp_path, monkeypat
     assert (tmp_path / "a b").read_bytes() == b"1"
 
 
+@pytest.mark.linux("file names that aren't UTF-8")
 def test_files_that_fail_are_raised_after_the_others_are_done(client, source, top):
     os.mkfifo(source / "pipe")
     (source / os.fsdecode(b"\xff")).touch()

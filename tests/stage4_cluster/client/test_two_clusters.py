@@ -13,6 +13,8 @@ from tests.support.mounts import Mounted, require_mounts, until
 from tests.support.programs import invoke, one_line
 from tests.support.relay import Relay
 
+pytestmark = pytest.mark.linux("several loopback addresses")
+
 MEMBERS_HOST = "127.0.0.2"
 TOKEN = "a-token-that-is-only-for-our-cluster"
 AUTH = "anna", TOKEN

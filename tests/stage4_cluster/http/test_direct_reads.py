@@ -84,6 +84,7 @@ async def test_damage_behind_a_slow_client_is_never_served(make_cluster: MakeClu
     assert get(cluster, api, Range=f"bytes={5 * MIB}-{9 * MIB}").status >= 500
 
 
+@pytest.mark.linux("posix_fadvise")
 async def test_content_that_is_not_cached_is_read_as_well(make_cluster: MakeCluster) -> None:
     cluster = await with_file(make_cluster)
     assert get(cluster, S3).read() == CONTENT

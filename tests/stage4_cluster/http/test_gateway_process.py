@@ -122,6 +122,7 @@ async def test_the_first_request_waits_for_a_slow_start(
     assert trio.current_time() - began >= seconds, "the start wasn't delayed"
 
 
+@pytest.mark.linux("prlimit")
 async def test_a_server_survives_that_it_can_start_no_process(make_cluster: MakeCluster) -> None:
     """Because its clients use all the files that it may open."""
     cluster = make_cluster(1)

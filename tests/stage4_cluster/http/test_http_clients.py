@@ -8,6 +8,7 @@ from contextlib import closing
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 
+import pytest
 import trio
 
 from fileserver.client import Client, TlsFiles
@@ -26,6 +27,7 @@ def add_root(cluster: Cluster, tls: TlsFiles | None = None, **anna: list[str]) -
         admin.users.remove("anyone")
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_the_audit_log_has_their_addresses(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, audit_log=True)
     await cluster.start()

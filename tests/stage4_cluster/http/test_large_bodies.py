@@ -110,6 +110,7 @@ def in_constant_space(cluster):
 
 
 @pytest.mark.parametrize("framing", FRAMINGS)
+@pytest.mark.linux("/proc")
 def test_http_needs_little_space(cluster, files, key, framing):
     headers = {"Content-Length": str(len(LARGE))} if framing == "length" else {}
     before = files.write(key, b"")
@@ -124,6 +125,7 @@ def test_http_needs_little_space(cluster, files, key, framing):
 
 
 @pytest.mark.parametrize("framing", ["aws-chunked", "chunked"])
+@pytest.mark.linux("/proc")
 def test_s3_needs_little_space(cluster, files, key, framing):
     body, headers = framed(framing, LARGE, crc32(LARGE))
     with in_constant_space(cluster) as watched:

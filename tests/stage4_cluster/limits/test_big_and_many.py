@@ -317,6 +317,7 @@ async def test_many_files_expire_at_the_same_time(make_cluster: MakeCluster, fig
 
 
 @pytest.mark.slow
+@pytest.mark.linux("prlimit")
 async def test_too_many_connections_are_refused_and_the_rest_served(make_cluster: MakeCluster) -> None:
     """The server keeps enough of its file descriptors for the log and for other servers, whatever port is flooded."""
     cluster = make_cluster(3, snapshot_log_bytes=100_000, **QUICK_ELECTIONS)

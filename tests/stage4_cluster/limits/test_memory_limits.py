@@ -12,6 +12,8 @@ import trio
 from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, eventually, noise, program_command, program_environment
 from tests.support.line_client import change, connected
 
+pytestmark = pytest.mark.linux("prlimit")
+
 MIB = 1 << 20
 LITTLE_BYTES = 60 * MIB
 PRINT_PEAK_KIB = """

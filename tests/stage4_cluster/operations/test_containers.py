@@ -41,6 +41,7 @@ async def test_the_health_check(make_cluster: MakeCluster, certificates: Path, t
     await eventually("it is healthy", lambda: says(None))
 
 
+@pytest.mark.linux("systemd")
 async def test_a_service_is_ready_without_a_majority(make_cluster: MakeCluster) -> None:
     """Otherwise no machine could finish booting, or restart its server, while most of the others are down."""
     cluster = make_cluster(3)
@@ -71,6 +72,7 @@ async def test_the_names_of_kubernetes_services_are_accepted(make_cluster: MakeC
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ipv6", [True, False])
+@pytest.mark.linux("namespaces")
 def test_a_container_listens_on_ipv4_and_ipv6(make_cluster: MakeCluster, ipv6: bool) -> None:
     """It runs in a network namespace, where all interfaces are only loopback."""
     isolated = ["unshare", "--map-root-user", "--net"]

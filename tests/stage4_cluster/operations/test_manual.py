@@ -117,6 +117,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 
 @pytest.mark.timeout(280)  # It runs thirty programs, one after the other.
+@pytest.mark.linux("several loopback addresses")
 def test_users_backups_and_members(site: Site) -> None:
     for machine in (1, 2, 3):
         site.configure(machine, (1, 2, 3), allow_stop=True)
@@ -170,6 +171,7 @@ def test_the_operator_needs_no_options_for_tls(site: Site) -> None:
     site.follow(2, "bin/fs backup /backups/quintet-$(date +%F-%H%M)")
 
 
+@pytest.mark.linux("namespaces")
 def test_a_service_is_found_in_its_usual_directories(tmp_path: Path) -> None:
     """As in a container: it listens on all interfaces, and its configured name means nothing on its own machine."""
     isolated = ["unshare", "--map-root-user", "--mount", "--net", "sh", "-ec"]

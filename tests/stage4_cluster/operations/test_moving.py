@@ -55,6 +55,7 @@ def assert_known_everywhere(machines):
         until(lambda m=machine: [(it["client"], it["s3"]) for it in m.status()["servers"]] == wanted, PATIENCE_SECONDS)
 
 
+@pytest.mark.linux("several loopback addresses")
 def test_a_cluster_of_init_and_join(tmp_path):
     with Site(tmp_path) as site:
         site.found().start()
@@ -116,6 +117,7 @@ async def wait_for_addresses(cluster, servers):
 
 
 @pytest.mark.parametrize("third", ["this release", "the previous release"])
+@pytest.mark.linux("several loopback addresses")
 async def test_a_cluster_whose_members_never_changed(make_cluster, previous_release, third):
     """The server with the list has the longest log, so it leads, and its own list has nothing to correct."""
     cluster, checkout = make_cluster(3), ROOT if third == "this release" else previous_release
@@ -146,6 +148,7 @@ async def test_a_cluster_whose_members_never_changed(make_cluster, previous_rele
         assert client.read("large").content == LARGE
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_a_server_takes_the_address_of_a_stopped_one(make_cluster):
     cluster = make_cluster(3)
     await cluster.start()
@@ -161,6 +164,7 @@ async def test_a_server_takes_the_address_of_a_stopped_one(make_cluster):
     await wait_for_addresses(cluster, swapped)
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_a_new_cluster_at_the_old_addresses_goes_on(make_cluster):
     moved, second = make_cluster(3), make_cluster(3)
     await moved.start()

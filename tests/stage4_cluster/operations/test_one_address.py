@@ -26,6 +26,8 @@ from tests.support.clusters import RARE_ELECTIONS, ROOT, Cluster
 from tests.support.programs import invoke
 from tests.support.relay import Relay
 
+pytestmark = pytest.mark.linux("several loopback addresses")
+
 HIDDEN = "127.0.0.2"
 """The host in the members' client addresses. The servers listen on 127.0.0.1, as if their ports were published."""
 ADMIN, READER = "a-token-of-the-only-admin", "a-token-of-a-mere-reader"

@@ -24,6 +24,8 @@ from tests.project.deploy.test_deployment import instruction
 from tests.support.clusters import program_command, program_environment, run_program
 from tests.support.processes import Process
 
+pytestmark = pytest.mark.linux("namespaces")
+
 SECRET: Final = "7c1e94b0d3a85f26e07b49c2"
 NEW_SECRET: Final = "Zq8/w3+Lr5Tn0xKd7Vb2Hs9="
 ISOLATED: Final = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child")

@@ -138,6 +138,7 @@ def test_a_cluster_with_tls(tmp_path: Path) -> None:
             process.terminate()
 
 
+@pytest.mark.linux("namespaces")
 def test_localhost_with_addresses_that_are_repeated_or_missing(tmp_path: Path) -> None:
     """``/etc/hosts`` often has lines like these while IPv6 is off. All three ports of a server must work."""
     (tmp_path / "hosts").write_text("::1 localhost\n127.0.0.1 localhost\n127.0.0.1 localhost\n")
@@ -391,7 +392,7 @@ def test_the_end_of_a_restarted_server_is_reported(cluster: Cluster) -> None:
 def test_a_later_signal_kills_a_restarted_server(cluster: Cluster) -> None:
     with killed_and_restarted(cluster, 1) as back:
         back.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, back.pid, os.WSTOPPED)  # Otherwise SIGTERM may still overtake it.
+        os.waitpid(back.pid, os.WUNTRACED)  # Otherwise SIGTERM may still overtake it.
         interrupt_repeatedly(cluster)
         assert back.wait(timeout=60) == -signal.SIGKILL
     assert cluster.process.returncode == 1

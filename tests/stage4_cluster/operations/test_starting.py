@@ -45,6 +45,7 @@ async def test_a_configuration_without_some_of_the_servers_is_reported(make_clus
     await eventually("the difference is logged", is_reported)
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_a_server_can_listen_on_another_host_than_others_use(make_cluster: MakeCluster) -> None:
     """Such as all interfaces of a container, or behind a NAT. The server doesn't need the configured address itself."""
     cluster = make_cluster(1)
@@ -63,6 +64,7 @@ async def test_a_server_can_listen_on_another_host_than_others_use(make_cluster:
     assert "event=serving " in (cluster.place(1) / "output").read_text()
 
 
+@pytest.mark.linux("namespaces")
 async def test_a_server_that_listens_on_all_interfaces_warns(make_cluster: MakeCluster) -> None:
     """The configuration has only addresses that no other machine can reach. The server has a network of its own."""
     namespace = ("unshare", "--map-root-user", "--net")

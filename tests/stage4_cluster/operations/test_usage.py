@@ -15,6 +15,7 @@ from tests.support.scraping import metrics_text, scrape
 MIB = 1 << 20
 
 
+@pytest.mark.linux("GNU tools")
 async def test_the_parts_add_up_and_shared_content_counts_once(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1)
     await cluster.start()

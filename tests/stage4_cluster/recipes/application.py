@@ -59,7 +59,7 @@ class Application:
         (self.directory / f"{role}.trap").touch()
         self.wait_until(f"a worker enters {role}", trapped)
         [name] = trapped()
-        os.waitid(os.P_PID, self.processes[name].pid, os.WSTOPPED)
+        os.waitpid(self.processes[name].pid, os.WUNTRACED)
         self.paused.add(name)
         return name
 

@@ -119,6 +119,7 @@ async def test_a_running_cluster_switches_to_tls(
 
 
 @pytest.mark.slow
+@pytest.mark.linux("/proc")
 async def test_clients_of_a_dead_server_do_not_disturb_the_leader(
     make_cluster: MakeCluster, certificates: Path, trusting: ssl.SSLContext, figure: Figure
 ) -> None:

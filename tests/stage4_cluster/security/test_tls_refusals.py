@@ -61,6 +61,7 @@ async def test_a_missing_or_bad_client_certificate_is_reported(make_cluster: Mak
 
 
 @pytest.mark.parametrize(("offset", "request_line", "served"), [(0, b"stat a", b"ERR_FILE"), (200, b"mn", b"MN")])
+@pytest.mark.linux("several loopback addresses")
 async def test_connections_count_towards_the_limit_before_their_handshake(
     make_cluster: MakeCluster, certificates: Path, offset: int, request_line: bytes, served: bytes
 ) -> None:
@@ -90,6 +91,7 @@ async def test_connections_count_towards_the_limit_before_their_handshake(
 
 
 @pytest.mark.slow
+@pytest.mark.linux("prlimit")
 async def test_the_operator_gets_through_at_the_connection_limit(make_cluster: MakeCluster, certificates: Path) -> None:
     cluster = make_cluster(1, tls=settings(certificates))
     cluster.prefix = ("prlimit", "--nofile=420:420")

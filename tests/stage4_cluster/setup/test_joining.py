@@ -173,6 +173,7 @@ def test_a_cluster_that_does_not_run(single):
     assert "Connection refused): start it, let its port through the firewall" in why
 
 
+@pytest.mark.linux("several loopback addresses")
 def test_a_host_that_the_cluster_cannot_reach(single):
     token = single.invite(single.machines[0])
     why = refusal(single, token, "--host", "127.0.0.2", "--listen", "127.0.0.3")

@@ -6,6 +6,8 @@ import re
 from array import array
 from pathlib import Path
 
+import pytest
+
 from fileserver.lab.bench.load.figures import figures_of
 from fileserver.lab.bench.measurements.disk import SAVE_SIZES_BYTES, DiskResult, changes_per_second_max, disk_table
 from tests.project.lab.bench.test_suite import run_bench
@@ -34,6 +36,7 @@ def test_one_server_and_all_are_measured_and_no_file_remains(tmp_path: Path) -> 
     assert not list(place.iterdir())
 
 
+@pytest.mark.linux("/proc")
 def test_an_unwritable_directory_is_reported() -> None:
     done = run_bench("disk", "--dir", "/proc")
     assert done.returncode == 2

@@ -72,6 +72,7 @@ def test_one_seed() -> None:
         (("--seed", "5", "--html", "/proc/x"), "/proc/x: No such file or directory"),
     ],
 )
+@pytest.mark.linux("/proc")
 def test_what_makes_no_sense_is_refused(arguments: Sequence[str], why: str) -> None:
     result = call(*arguments)
     assert result.exit_code == 2

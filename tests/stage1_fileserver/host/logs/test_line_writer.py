@@ -15,6 +15,7 @@ LOST = 'level=warning event="lines of this log were lost" count='
 
 @pytest.mark.parametrize("is_blocking", [True, False])
 @pytest.mark.parametrize("free_bytes", [0, 4096, 60_000])
+@pytest.mark.linux("F_GETPIPE_SZ")
 def test_a_pipe_that_nobody_reads_never_blocks(
     monkeypatch: pytest.MonkeyPatch, free_bytes: int, is_blocking: bool
 ) -> None:

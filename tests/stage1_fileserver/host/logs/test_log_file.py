@@ -84,6 +84,7 @@ def test_permanent_lines_pass_a_full_queue(tmp_path: Path) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.linux("/dev/full")
 def test_permanent_lines_wait_for_room_on_the_disk(tmp_path: Path) -> None:
     (path := tmp_path / "a.log").symlink_to("/dev/full")
     has_tried = Event()

@@ -281,6 +281,7 @@ async def test_strangers_have_to_sign_in_soon(server: Server, autojump_clock: tr
     assert await admin.ask(b"read x\r\n") == b"ERR_FILE_NOT_FOUND\r\n"
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_connections_from_another_machine_are_limited(nursery: trio.Nursery) -> None:
     server = await start(nursery, Limits(max_connections=10, connections_per_address=2))
 

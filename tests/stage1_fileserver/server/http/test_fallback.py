@@ -282,6 +282,7 @@ async def test_a_client_that_resets_its_connection_before_the_handshake(nursery:
             assert (await read_response(stream))[1] == b"ok\n"
 
 
+@pytest.mark.linux("several loopback addresses")
 async def test_connections_per_address(nursery: trio.Nursery) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         nursery.start_soon(serve_http, [listener], answer, nursery, None, ConnectionLimits(per_address=1))

@@ -320,6 +320,7 @@ def test_settings_need_permissions_although_none_is_set(server, files):
 
 
 @pytest.mark.full
+@pytest.mark.linux("prlimit")
 def test_strangers_cannot_use_up_the_memory_for_uploads():
     with server_without_raft() as server, Client(server.servers, auth=server.operator) as files, ExitStack() as stack:
         resource.prlimit(server.pid, resource.RLIMIT_DATA, (1024 * MIB, 1024 * MIB))  # The gateway starts later.
