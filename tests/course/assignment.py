@@ -20,6 +20,7 @@ COURSE = Path(__file__).parent
 _SCENARIOS = ("churn", "cluster", "requests", "seeds", "test_mit_3a_3b", "test_mit_3c", "test_mit_3d")
 _GRADER = ("__init__", "grade", "hints", "isolation", "mistakes", "parts", "rules", "running", "stage", "story")
 COPIED = (
+    ".gitattributes",
     "LICENSE",
     "requirements.lock",
     *(f"bin/{name}" for name in ("_bootstrap", "_make_environment.py", "fileserver", "fs", "grade", "start_cluster")),

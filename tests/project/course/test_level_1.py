@@ -54,7 +54,7 @@ def test_the_copy_is_small_and_has_no_solution(tmp_path):
         solution = "".join("".join(source.splitlines()[lines.start : lines.stop]).split()).encode()
         assert not [path for path, text in texts.items() if solution in text], gap.function
     assert {gap.file for gap in GAPS} == {*FILES[1]}
-    assert [path.name for path in copy.glob(".*")] == [".gitignore"]
+    assert {path.name for path in copy.glob(".*")} == {".gitattributes", ".gitignore"}
     assert [path.name for path in copy.glob("*.lock")] == ["requirements.lock"]
     assert not [path for path in files if "solutions" in path.parts]
 
