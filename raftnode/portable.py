@@ -13,6 +13,8 @@ from typing import Final
 if sys.platform != "win32":
     import fcntl
 
+LISTENERS_CAN_OVERLAP: Final = sys.platform == "darwin"
+"""Whether SO_REUSEADDR lets a socket bind 127.0.0.1 while another listens on the same port of all interfaces."""
 _NO_FULL_FLUSH: Final = frozenset((errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL))
 """How file systems such as SMB reject F_FULLFSYNC. On macOS, the first two are different numbers."""
 

@@ -12,6 +12,7 @@ from typing import Final
 from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.gateway.http.budget import refuse_spare
 from fileserver.host.ports.introductions import send_introduction
+from fileserver.platforms import server_sockets
 
 _TURNS_MAX: Final = 100
 """How long to wait for the channel. Uvloop sends what was written only at the end of a turn of its loop."""
@@ -29,6 +30,7 @@ async def connect_privately(
         if turns > _TURNS_MAX:
             raise BlockingIOError("the server process doesn't respond")
         await asyncio.sleep(0)
+    loop = asyncio.get_running_loop()
     ours, theirs = socket.socketpair()
     try:
         with theirs:
@@ -36,7 +38,8 @@ async def connect_privately(
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_BYTES)
             send_introduction(ours, address, certified_user)
             socket.send_fds(channel, [b"\n"], [theirs.fileno()])
-        _, connection = await asyncio.get_running_loop().create_unix_connection(AsyncioChannel, sock=ours)
+            server_sockets.protect_in_transit(theirs, loop)
+        _, connection = await loop.create_unix_connection(AsyncioChannel, sock=ours)
         return connection
     except BaseException:
         ours.close()

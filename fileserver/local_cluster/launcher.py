@@ -5,7 +5,6 @@ The blocking methods need no event loop and no signal handlers, so they work in 
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -23,6 +22,7 @@ from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.directory import CONFIG_NAME, last_line, open_log, server_directory
 from fileserver.local_cluster.processes import POLL_SECONDS, Process, Processes, spawn
 from fileserver.local_cluster.readiness import Statuses, ask_status, why_no_running_leader, why_not_ready
+from fileserver.platforms import server_sockets
 
 READY_SECONDS: Final = 60.0
 
@@ -32,15 +32,8 @@ class NotReady(Exception):
 
 
 def reserve_address(stack: ExitStack) -> Address:
-    """Return a free address, which stays reserved until the stack is closed, even while its server is down.
-
-    Linux gives the port of a bound socket neither to outgoing connections nor to others who ask for a free one. But
-    with SO_REUSEADDR the server can bind it too, because this socket never listens.
-    """
-    placeholder = stack.enter_context(socket.socket())
-    placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    placeholder.bind(("127.0.0.1", 0))
-    return Address(*placeholder.getsockname())
+    """Return a free address, which stays reserved until the stack is closed, even while its server is down."""
+    return Address("127.0.0.1", server_sockets.reserve_port(stack))
 
 
 def reserve_server(stack: ExitStack, server_id: int) -> ServerConfig:

@@ -14,7 +14,6 @@ import errno
 import os
 import shlex
 import signal
-import socket
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -34,6 +33,7 @@ from fileserver.local_cluster.processes import Process, wait_for_end
 from fileserver.local_cluster.readiness import POLL_SECONDS, wait_until_ready
 from fileserver.local_cluster.resizing import change_members
 from fileserver.local_cluster.restarted_server import RestartedServer
+from fileserver.platforms import server_sockets
 from fileserver.server.directory import members_file, pidfile, stop_reason
 from fileserver.server.directory.stop_reason import StopReason
 
@@ -94,12 +94,12 @@ def _ports_claimed(config: ClusterConfig) -> Iterator[None]:
     """Keep other supervisors off the cluster's ports, which look free until the servers have started. Raises Unusable.
 
     Otherwise the servers of two directories could form one cluster, or those of one could answer for the other. Each
-    claim is the name of an abstract socket, which ends with the process. Systems other than Linux go without.
+    claim is a socket, so it is released however the process exits.
     """
     with ExitStack() as stack:
         for address in (server.client for server in config.servers):
             try:
-                stack.enter_context(socket.socket(socket.AF_UNIX)).bind(f"\0quintet {address}")
+                server_sockets.claim_address(stack, f"quintet {address}", (address.host, address.port))
             except OSError as error:
                 if error.errno == errno.EADDRINUSE:
                     raise Unusable(f"{address}: port {address.port} is in use by another local cluster") from error

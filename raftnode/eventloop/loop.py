@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import logging
 import os
+import select
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
@@ -97,7 +98,7 @@ class EventLoop:
         is_server = isinstance(trio.lowlevel.current_clock(), WakingClock)
         descriptor = trio_descriptor() if is_server else None
         if descriptor is None:
-            if is_server:
+            if is_server and hasattr(select, "epoll"):
                 _log.warning("requests take more processor time", extra={"why": "Trio's epoll wasn't found"})
             await self._run_in_trio(turn, deadline_us)
             return

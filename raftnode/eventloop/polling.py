@@ -67,8 +67,10 @@ class SelectorPoller:
 
     def poll(self, timeout: float, maxevents: int, /) -> list[tuple[int, int]]:
         """Return up to ``maxevents`` ready descriptors with their events."""
-        ready = self._selector.select(timeout)
-        return [(key.fd, _from_selector(events)) for key, events in ready[:maxevents]]
+        masks: dict[int, int] = {}
+        for key, events in self._selector.select(timeout):  # A kqueue reports reading and writing separately.
+            masks[key.fd] = masks.get(key.fd, 0) | _from_selector(events)
+        return list(masks.items())[:maxevents]
 
     def fileno(self) -> int:
         """Give a descriptor that is readable when `poll` has something to give."""

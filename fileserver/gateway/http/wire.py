@@ -7,12 +7,9 @@ connection's task waits in `Wire.next_event` and then checks its condition again
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import math
 import socket
 import struct
-import sys
-import termios
 from contextlib import suppress
 from enum import Enum, auto
 from http import HTTPStatus
@@ -22,15 +19,13 @@ from fileserver.gateway.http.messages import Request
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.parser import RequestParser
 from fileserver.host.ports.tls_acceptor import user_of
+from fileserver.platforms import server_sockets
 
 NO_DEADLINE: Final = math.inf
 _BUFFER_BYTES: Final = 512 * 1024
 """Stop reading while this much of a body is waiting for the API."""
 _UNSENT_BYTES: Final = 64 * 1024
 """A response waits, and counts as unread, beyond this much. The default for TLS is eight times as much."""
-_SILENCES: Final = struct.Struct("44xI4xI")
-"""``tcpi_last_data_sent`` and ``tcpi_last_data_recv`` in Linux's ``tcp_info``."""
-_TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
 
 
 class Phase(Enum):
@@ -78,9 +73,7 @@ class Wire:
         """Configure a new transport, and identify its client."""
         self.transport = transport
         transport.set_write_buffer_limits(_UNSENT_BYTES)
-        if sys.platform == "linux":  # Let the kernel drop a client that leaves a response unread.
-            unread_ms = min(round(unread_seconds * 1000), _TCP_TIMEOUT_MS_MAX)
-            transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unread_ms)
+        server_sockets.drop_if_unread(transport.get_extra_info("socket"), unread_seconds)
         peer = transport.get_extra_info("peername")
         self.address = peer[0] if peer else ""
         self.certified_user = user_of(transport.get_extra_info("peercert") or {})
@@ -163,21 +156,12 @@ class Wire:
         if not self.is_lost and self.transport.get_write_buffer_size():
             return True
         client = self._socket()
-        if sys.platform == "linux" and client is not None:
-            with suppress(OSError, ValueError):
-                queue_length = fcntl.ioctl(client.fileno(), termios.TIOCOUTQ, bytes(4))
-                return queue_length != bytes(4)
-        return False
+        return client is not None and server_sockets.queued_bytes(client) > 0
 
     def is_silent_for(self, duration_ms: int) -> bool:
         """Return whether no data has moved for this long. Only the kernel knows, as its buffers hide slow progress."""
         client = self._socket()
-        if sys.platform == "linux" and client is not None:
-            with suppress(OSError, ValueError):
-                info = client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SILENCES.size)
-                silent_ms: int = min(_SILENCES.unpack(info))
-                return silent_ms >= duration_ms
-        return False
+        return client is not None and server_sockets.silent_ms(client) >= duration_ms
 
     def reset_on_close(self, *, is_on: bool) -> None:
         """Choose between a reset and an orderly close. This also applies if the process is killed."""

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import fcntl
 import socket
-import struct
-import sys
-import termios
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from fileserver.platforms import server_sockets
 from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.limits import Limits
 from raftnode.eventloop.polling import READABLE
 from raftnode.network.tls.tls_socket import TlsSocket
 
 ClientSocket: TypeAlias = socket.socket | TlsSocket
-_TRANSFERRED: Final = struct.Struct("120xQQ")
-"""``tcpi_bytes_acked`` and ``tcpi_bytes_received`` in Linux's ``tcp_info``."""
 
 
 class SocketConnection:
@@ -56,17 +50,16 @@ class SocketConnection:
     def count_bytes(self) -> None:
         """Add the new traffic to the tally. The kernel counts it anyway, so requests needn't."""
         active_at = (self.received_at, self.sent_at)
-        if active_at != self._counted_at and sys.platform == "linux":
+        if active_at != self._counted_at:
             self._counted_at = active_at
-            with suppress(OSError, struct.error):  # The gateway's connections aren't TCP.
-                info = self.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TRANSFERRED.size)
-                total_bytes = sum(_TRANSFERRED.unpack(info))
+            total_bytes = server_sockets.transferred_bytes(self.socket)
+            if total_bytes is not None:  # The gateway's connections aren't TCP.
                 self.conversation.tally.size_bytes += total_bytes - self._counted_bytes
                 self._counted_bytes = total_bytes
 
     def check_progress(self, now: float) -> None:
         """Notice that the client reads: it may take minutes to empty the system's buffers before more can be sent."""
-        queued_bytes = int.from_bytes(fcntl.ioctl(self.fd, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+        queued_bytes = server_sockets.queued_bytes(self.socket)
         if queued_bytes != self.queued_bytes:
             self.queued_bytes = queued_bytes
             self.sent_at = now

@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
+from raftnode import portable
 from raftnode.network.links import Address
 
 SocketAddress: TypeAlias = tuple[Any, ...]
@@ -111,6 +112,10 @@ def _open(family: int, where: SocketAddress, backlog: int | None) -> socket.sock
         opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # The last listener may have just closed.
         if family == socket.AF_INET6:
             opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)  # Otherwise it takes the IPv4 port as well.
+        if portable.LISTENERS_CAN_OVERLAP and where[0] not in _ALL_INTERFACES:
+            # Fail if another program listens on all interfaces, instead of silently taking over its clients.
+            wildcard = "::" if family == socket.AF_INET6 else "0.0.0.0"
+            _open(family, (wildcard, where[1]), backlog=None).close()
         opened.bind(where)
         if backlog is not None:
             opened.listen(backlog)

@@ -30,6 +30,7 @@ def enable_keepalive(sock: socket.socket, *, idle_seconds: int, interval_seconds
     """
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     set_tcp_option(sock, "TCP_KEEPIDLE", idle_seconds)
+    set_tcp_option(sock, "TCP_KEEPALIVE", idle_seconds)  # Its name on macOS.
     set_tcp_option(sock, "TCP_KEEPINTVL", interval_seconds)
     set_tcp_option(sock, "TCP_KEEPCNT", probes)
 
