@@ -6,16 +6,16 @@ the id of any other process to an unrelated one.
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final, Protocol
 
 import trio
+
+from fileserver.platforms import inspection
 
 STOP_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 0.02
@@ -53,8 +53,8 @@ def spawn(command: Sequence[str], output: Any, **options: Any) -> Process:
 async def wait_for_end(process: Process) -> int:
     """Wait for a process to end, and return its exit status."""
     if isinstance(process, subprocess.Popen) and process.poll() is None:
-        # Old kernels and some builds of Python have no descriptors for processes. Polling works there, too.
-        with suppress(OSError, AttributeError), open(os.pidfd_open(process.pid), "rb") as handle:  # noqa: ASYNC230
+        # Polling takes over on systems without such descriptors.
+        with suppress(OSError), open(inspection.open_exit_descriptor(process.pid), "rb") as handle:  # noqa: ASYNC230
             await trio.lowlevel.wait_readable(handle)
     while (status := process.poll()) is None:  # noqa: ASYNC110
         await trio.sleep(POLL_SECONDS)
@@ -88,8 +88,7 @@ class Processes:
 
     def memory_bytes(self, server_id: int) -> int:
         """Return the resident memory of a server."""
-        pages = Path(f"/proc/{self.pid(server_id)}/statm").read_text().split()[1]
-        return int(pages) * os.sysconf("SC_PAGE_SIZE")
+        return inspection.resident_bytes(self.pid(server_id))
 
     def launch(self, *server_ids: int) -> None:
         """Start servers without waiting for them."""

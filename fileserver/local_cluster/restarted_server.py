@@ -9,6 +9,7 @@ import errno
 import signal
 from pathlib import Path
 
+from fileserver.platforms.inspection import is_running
 from fileserver.server.directory import pidfile
 
 
@@ -47,17 +48,3 @@ class RestartedServer:
         if self._unsent and self._was_killed and pidfile.is_held(self._pid_file):
             raise ProcessLookupError(errno.ESRCH, f"{self._pid_file} doesn't contain its process id")
         return None
-
-
-def process_state(process_id: int) -> str:
-    """Return the state of a process as ``ps`` shows it, such as T for stopped. Empty if there is no such process."""
-    try:
-        status = Path(f"/proc/{process_id}/stat").read_text(encoding="utf-8", errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return ""
-    return status.rpartition(")")[2].split()[0]
-
-
-def is_running(process_id: int) -> bool:
-    """Return whether the process exists and hasn't ended; a zombie has."""
-    return process_state(process_id) not in ("", "Z")

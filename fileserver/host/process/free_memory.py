@@ -8,7 +8,7 @@ Whichever limit leaves the least counts:
 
 All of them can change at any time. The kernel's caches of files, inodes and names count as free, because it drops them
 when it needs memory. So do the holes in the heap for the process's own limits, which are on address space that stays
-reserved.
+reserved. On macOS only the machine's memory counts.
 
 Source: proc(5), getrlimit(2), cgroups(7), Linux's Documentation/admin-guide/cgroup-v2.rst, cgroup-v1/memory.rst and
 mm/overcommit-accounting.rst.
@@ -28,6 +28,7 @@ from typing import Final
 import attrs
 
 from fileserver.host.process import heap
+from fileserver.platforms.machine import memory_from_sysctl
 
 _CACHES: Final = ("active_file", "inactive_file", "slab_reclaimable")
 """The names of caches in memory.stat. Version 1 also has sums for nested groups, prefixed with "total_"."""
@@ -59,7 +60,8 @@ class FreeMemory:
         """
         self._root: Final = root
         self._mounts: Final = [*_mounts(root)] or _USUAL_MOUNTS
-        self._of_machine()
+        if self._of_mac() is None:
+            self._of_machine()
 
     def read(self) -> Memory:
         """Return the memory of the tightest limit. This takes some hundred microseconds.
@@ -71,6 +73,9 @@ class FreeMemory:
 
     def limits(self) -> list[Memory]:
         """Return what each limit leaves. Raises OSError."""
+        mac = self._of_mac()
+        if mac is not None:
+            return [mac]
         machine = self._of_machine()
         limits = [machine, *self._of_process()]
         for version, group in self._control_groups():
@@ -97,6 +102,12 @@ class FreeMemory:
                     # A container's mount begins at its own group, which the path may name as the host sees it.
                     own = Path(path).relative_to(top if Path(path).is_relative_to(top) else "/")
                     yield from ((version, self._root / mount.lstrip("/") / group) for group in (own, *own.parents))
+
+    def _of_mac(self) -> Memory | None:
+        if self._root != Path("/"):
+            return None
+        numbers = memory_from_sysctl()
+        return None if numbers is None else Memory(*numbers)
 
     def _of_machine(self) -> Memory:
         kibibytes = _numbers(self._root / "proc/meminfo")

@@ -37,7 +37,7 @@ class SharedNumber:
 def _new_memory() -> int:
     """Return the descriptor of a file without a name. On Linux it needs no disk, which may be full."""
     if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("number")
+        descriptor: int = os.memfd_create("number")
     else:
         with tempfile.TemporaryFile() as file:
             descriptor = os.dup(file.fileno())

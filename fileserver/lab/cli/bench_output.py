@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import platform
 import sys
 import textwrap
@@ -18,6 +17,7 @@ from fileserver.lab.bench.load.load import Load
 from fileserver.lab.bench.load.outcome import INTERVAL_US, Outcome, point_of
 from fileserver.lab.bench.results import TextTable
 from fileserver.lab.pages import write_part
+from fileserver.platforms.machine import usable_cores
 
 SHOW_EVERY_SECONDS = 0.5
 PLAIN_EVERY_SECONDS = 5.0
@@ -106,7 +106,7 @@ def show_tables(*text_tables: TextTable) -> None:
 
 def write_measured(page: Path, command: str, parts: Mapping[str, str]) -> None:
     """Write measurements into the parts of a page, each with the command, the date and the machine."""
-    machine = f"Python {platform.python_version()}, {len(os.sched_getaffinity(0))} cores"
+    machine = f"Python {platform.python_version()}, {usable_cores()} cores"
     for name, text in parts.items():
         write_part(page, name, f"`{command}`, {datetime.now(tz=UTC):%Y-%m-%d}, {machine}:\n\n{text}")
 

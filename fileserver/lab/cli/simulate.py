@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 from collections.abc import Iterator
@@ -31,6 +30,7 @@ from fileserver.lab.simulation.runs.run import Failure, Outcome, Trial, run
 from fileserver.lab.simulation.runs.settings import BadSetting, Value
 from fileserver.lab.simulation.runs.shrink import Search
 from fileserver.lab.simulation.trace import Topic, Trace
+from fileserver.platforms.machine import usable_cores
 
 PLAIN_EVERY_SECONDS = 10.0
 DEFAULT_SEEDS = 300
@@ -139,7 +139,7 @@ def main(
     try:
         with ended_as_by_interrupt():  # Else a progress bar would leave the terminal without its cursor.
             if seed is None:
-                run_many(first, seeds or DEFAULT_SEEDS, jobs or len(os.sched_getaffinity(0)), totals)
+                run_many(first, seeds or DEFAULT_SEEDS, jobs or usable_cores(), totals)
             elif tells:
                 to_us = None if trace_to is None else round(trace_to * 1_000)
                 totals.add(run_one(first, trace, page, only or tuple(Topic), round((trace_from or 0) * 1_000), to_us))

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from fileserver.platforms import inspection
 from raftnode.storage.errors import FULL_ERRORS
 
 
@@ -88,7 +89,7 @@ def version(path: Path) -> tuple[int, int] | None:
 def holder(path: Path) -> int | None:
     """Return the id of the process that holds the file; None if there is none, or it hasn't written its id.
 
-    Like `version` this never locks the file.
+    On Linux this never locks the file. Elsewhere it tests the lock, but only if a process with that id runs.
 
     Raises:
         OSError: the process belongs to another user.
@@ -118,7 +119,11 @@ def signal_holder(path: Path, number: int) -> int | None:
 
 def _has_open(process_id: int, path: Path) -> bool:
     """Whether the process has the file open. An id left by a killed server may belong to another program by now."""
-    return any(path.samefile(each) for each in Path(f"/proc/{process_id}/fd").iterdir())
+    has_open = inspection.has_open(process_id, path)
+    if has_open is None:
+        # A server erases the old id as soon as it has the lock, so the id in a locked file is that of its holder.
+        return is_held(path)
+    return has_open
 
 
 def _open_and_lock(path: Path) -> int:

@@ -8,7 +8,8 @@ import pytest
 import trio
 
 from fileserver.local_cluster.processes import wait_for_end
-from fileserver.local_cluster.restarted_server import RestartedServer, is_running
+from fileserver.local_cluster.restarted_server import RestartedServer
+from fileserver.platforms.inspection import is_running
 from fileserver.server.directory import pidfile
 from tests.support.processes import Process
 

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from fileserver.client import TlsFiles
-from fileserver.local_cluster.restarted_server import is_running
+from fileserver.platforms.inspection import is_running
 from fileserver.server.http.fallback import CONNECTIONS_MAX
 from raftnode.network.tls.certificates import client_context
 from tests.support.clusters import ROOT, Cluster, MakeCluster, eventually

@@ -12,7 +12,7 @@ import trio
 
 from fileserver.lab.torture.injection.faults import EVIDENCE_SECONDS, FaultFailed, Run
 from fileserver.lab.torture.injection.plan import Fault
-from fileserver.local_cluster.restarted_server import process_state
+from fileserver.platforms.inspection import process_state
 
 CLOCK_ERROR_SECONDS = 2.0
 """How far a server's clock may be from the expected time, because checking it takes a moment."""

@@ -1,0 +1,69 @@
+"""Inspect and watch the processes of servers: through /proc on Linux, and through ``ps`` on macOS."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from pathlib import Path
+
+
+def process_state(process_id: int) -> str:
+    """Return the state of a process as ``ps`` shows it, such as T for stopped. Empty if there is no such process."""
+    if sys.platform == "linux":
+        try:
+            status = Path(f"/proc/{process_id}/stat").read_text(encoding="utf-8", errors="replace")
+        except (FileNotFoundError, ProcessLookupError):
+            return ""
+        return status.rpartition(")")[2].split()[0]
+    else:
+        return _ask_ps(process_id, "state")[:1]
+
+
+def is_running(process_id: int) -> bool:
+    """Return whether the process exists and hasn't ended; a zombie has."""
+    return process_state(process_id) not in ("", "Z")
+
+
+def resident_bytes(process_id: int) -> int:
+    """Return the resident memory of a running process."""
+    if sys.platform == "linux":
+        pages = Path(f"/proc/{process_id}/statm").read_text().split()[1]
+        return int(pages) * os.sysconf("SC_PAGE_SIZE")
+    else:
+        return int(_ask_ps(process_id, "rss") or 0) * 1024
+
+
+def has_open(process_id: int, path: Path) -> bool | None:
+    """Return whether a process has a file open; None if it runs, but the system doesn't list its files.
+
+    Raises:
+        OSError: the process is gone, or belongs to another user.
+    """
+    if sys.platform == "linux":
+        return any(path.samefile(each) for each in Path(f"/proc/{process_id}/fd").iterdir())
+    elif is_running(process_id):
+        return None
+    else:
+        return False
+
+
+def open_exit_descriptor(process_id: int) -> int:
+    """Return a descriptor that becomes readable when a process exits.
+
+    Raises:
+        OSError: there are no such descriptors, as on macOS, on old kernels and in some builds of Python.
+    """
+    if sys.platform == "linux" and hasattr(os, "pidfd_open"):
+        return os.pidfd_open(process_id)
+    raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+
+
+def _ask_ps(process_id: int, column: str) -> str:
+    """Return one column of a process's line; empty if there is no such process."""
+    import subprocess  # noqa: PLC0415 - it would slow down the start of bin/fs
+
+    if process_id <= 0:  # On macOS, process 0 is the kernel.
+        return ""
+    command = ["/bin/ps", "-o", f"{column}=", "-p", str(process_id)]
+    return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False).stdout.strip()

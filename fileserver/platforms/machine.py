@@ -1,0 +1,42 @@
+"""The cores and the memory of this machine."""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import sys
+
+
+def usable_cores() -> int:
+    """Return the number of cores on which this process may run."""
+    if sys.platform == "linux":
+        return len(os.sched_getaffinity(0))
+    else:
+        return os.cpu_count() or 1
+
+
+def memory_from_sysctl() -> tuple[int, int] | None:
+    """Return the free and the total bytes of a Mac's memory; None on other systems. Raises OSError.
+
+    The free share is what ``memory_pressure`` prints. The number of unused pages would be misleading, because macOS
+    fills nearly all of them with caches.
+    """
+    if sys.platform == "darwin":
+        total_bytes = _sysctl("hw.memsize", ctypes.c_uint64())
+        free_percent = _sysctl("kern.memorystatus_level", ctypes.c_uint32())
+        return total_bytes * free_percent // 100, total_bytes
+    else:
+        return None
+
+
+def _sysctl(name: str, result: ctypes.c_uint32 | ctypes.c_uint64) -> int:
+    """Read one of the kernel's numbers into a variable of its size, and return it."""
+    read = getattr(ctypes.CDLL(None, use_errno=True), "sysctlbyname", None)
+    if read is None:
+        raise OSError(errno.ENOSYS, "the C library lacks sysctlbyname")
+    size = ctypes.c_size_t(ctypes.sizeof(result))
+    if read(name.encode(), ctypes.byref(result), ctypes.byref(size), None, ctypes.c_size_t(0)):
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), name)
+    return result.value
