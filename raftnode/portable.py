@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import sys
+from contextlib import suppress
 from typing import Final
 
 if sys.platform != "win32":
@@ -15,6 +16,8 @@ if sys.platform != "win32":
 
 LISTENERS_CAN_OVERLAP: Final = sys.platform == "darwin"
 """Whether SO_REUSEADDR lets a socket bind 127.0.0.1 while another listens on the same port of all interfaces."""
+_SET_FLAGS: Final = 0x40086602  # FS_IOC_SETFLAGS in linux/fs.h
+_NO_COPY_ON_WRITE: Final = 0x00800000  # FS_NOCOW_FL
 _NO_FULL_FLUSH: Final = frozenset((errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL))
 """How file systems such as SMB reject F_FULLFSYNC. On macOS, the first two are different numbers."""
 
@@ -39,3 +42,28 @@ def flush_data(descriptor: int) -> None:
         os.fdatasync(descriptor)
     else:
         flush(descriptor)
+
+
+def allocate(descriptor: int, size_bytes: int) -> None:
+    """Reserve disk space for a file. Raises OSError, with EOPNOTSUPP on systems other than Linux."""
+    if sys.platform == "linux":
+        os.posix_fallocate(descriptor, 0, size_bytes)
+    else:
+        raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+
+
+def drop_cached(descriptor: int) -> None:
+    """Remove a file from Linux's page cache. That works for all pages that have been written to the disk."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def overwrite_in_place(descriptor: int) -> None:
+    """Make btrfs overwrite a new file's data in place, as ext4 does, so that this takes no space. Others refuse.
+
+    Btrfs keeps no checksums of such a file, but ours have their own.
+    """
+    if sys.platform == "linux":
+        with suppress(OSError):
+            fcntl.ioctl(descriptor, _SET_FLAGS, _NO_COPY_ON_WRITE.to_bytes(4, sys.byteorder))

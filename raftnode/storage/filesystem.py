@@ -15,7 +15,6 @@ import enum
 import errno
 import fcntl
 import os
-import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Protocol
@@ -25,10 +24,8 @@ from raftnode.buffers import Chunk
 from raftnode.storage.direct_io import DirectFile, make_direct, make_plain
 
 BUFFERS_MAX = 1024
-"""The most buffers that one write accepts (IOV_MAX on Linux)."""
+"""The most buffers that one write accepts (IOV_MAX on Linux and macOS)."""
 
-_SET_FLAGS = 0x40086602  # FS_IOC_SETFLAGS in linux/fs.h
-_NO_COPY_ON_WRITE = 0x00800000  # FS_NOCOW_FL
 _ALLOCATES = hasattr(os, "posix_fallocate")
 _CANNOT_FLUSH_DIRECTORY = frozenset(
     {errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
@@ -132,9 +129,9 @@ class OsFileSystem:
         }[mode]
         handle = os.open(path, flags | os.O_CLOEXEC, 0o640)
         if mode is OpenMode.CREATE:
-            _overwrite_in_place(handle)
+            portable.overwrite_in_place(handle)
         elif mode is OpenMode.VERIFY:
-            _drop_cached(handle)
+            portable.drop_cached(handle)
         return handle
 
     def close(self, handle: int) -> None:
@@ -163,7 +160,7 @@ class OsFileSystem:
     def write(self, handle: int, buffers: Sequence[Chunk], offset: int, *, flush: bool) -> int:
         """See FileSystem."""
         self._end_appending(handle)
-        written = os.pwritev(handle, buffers, offset)
+        written = os.pwritev(handle, buffers or [b""], offset)  # macOS rejects an empty list.
         if flush:
             portable.flush_data(handle)
         return written
@@ -196,7 +193,7 @@ class OsFileSystem:
         """See FileSystem."""
         if _ALLOCATES:
             try:
-                os.posix_fallocate(handle, 0, size_bytes)
+                portable.allocate(handle, size_bytes)
                 return
             except OSError as error:
                 if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
@@ -276,22 +273,6 @@ class VerifyingFileSystem(OsFileSystem):
     def open(self, path: Path, mode: OpenMode) -> int:
         """See FileSystem."""
         return super().open(path, OpenMode.VERIFY if mode is OpenMode.READ else mode)
-
-
-def _drop_cached(handle: int) -> None:
-    """Remove a file from the page cache. That works for all pages that have been written to the disk."""
-    if hasattr(os, "posix_fadvise"):
-        with contextlib.suppress(OSError):
-            os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)
-
-
-def _overwrite_in_place(handle: int) -> None:
-    """Make btrfs overwrite a new file's data in place, as ext4 does, so that this takes no space. Others refuse.
-
-    Btrfs keeps no checksums of such a file, but ours have their own.
-    """
-    with contextlib.suppress(OSError):
-        fcntl.ioctl(handle, _SET_FLAGS, _NO_COPY_ON_WRITE.to_bytes(4, sys.byteorder))
 
 
 @contextlib.contextmanager

@@ -19,6 +19,7 @@ import attrs
 
 from fileserver.lab.bench.local import wait_until
 from fileserver.lab.system_tools import run_tool
+from raftnode import portable
 
 _EXT4_IOC_SHUTDOWN: Final = 0x8004587D
 _EXT4_GOING_FLAGS_NOLOGFLUSH: Final = 2
@@ -74,7 +75,7 @@ def volatile_disk(directory: Path, size_bytes: int) -> Iterator[VolatileDisk]:
     path = directory / "disk"
     path.mkdir()
     with image.open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, size_bytes)
+        portable.allocate(file.fileno(), size_bytes)
     run_tool("mkfs.ext4", "-q", "-m", "0", "-T", "largefile", "-E", "nodiscard", str(image))
     device = run_tool("losetup", "--find", "--show", "--direct-io=on", str(image)).strip()
     try:
