@@ -24,6 +24,7 @@ Finish = Callable[[Any], NoReturn]
 _WAITING_FACTOR = 30
 """How much longer than its processor time a test may take on a busy machine."""
 _MEMORY_BYTES_MAX = 2 << 30
+_MEMORY_CHECK_SECONDS = 0.02
 
 
 class Died(Exception):
@@ -37,7 +38,7 @@ def isolated(work: Callable[[Finish], Any]) -> Any:
     if (child := os.fork()) == 0:
 
         def finish(result: Any) -> NoReturn:
-            signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGPROF, signal.SIGALRM))
+            signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGPROF, signal.SIGALRM, signal.SIGVTALRM))
             with open(writing, "w", encoding="utf-8") as pipe:
                 json.dump(result, pipe)
             os._exit(0)
@@ -78,10 +79,15 @@ def limited(seconds: float, give_up: Callable[[traceback.StackSummary], NoReturn
     def stop_timers() -> None:
         signal.setitimer(signal.ITIMER_PROF, 0)
         signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
     # Python runs no signal handler during one long operation, such as a huge power, so the kernel has the last word.
     limits = {resource.RLIMIT_CORE: 0, resource.RLIMIT_CPU: math.ceil(time.process_time() + 2 * seconds + 1)}
-    if memory:
+    if memory and sys.platform == "darwin":
+        # macOS refuses any useful limit on the address space, so a timer checks the resident memory instead.
+        signal.signal(signal.SIGVTALRM, _check_memory)
+        signal.setitimer(signal.ITIMER_VIRTUAL, _MEMORY_CHECK_SECONDS, _MEMORY_CHECK_SECONDS)
+    elif memory:
         limits[resource.RLIMIT_AS] = _MEMORY_BYTES_MAX
     before = {kind: resource.getrlimit(kind) for kind in limits}
     for kind, (_, hard) in before.items():
@@ -96,3 +102,10 @@ def limited(seconds: float, give_up: Callable[[traceback.StackSummary], NoReturn
         stop_timers()
         for kind, limit in before.items():
             resource.setrlimit(kind, limit)
+
+
+def _check_memory(_number: int, _frame: FrameType | None) -> None:
+    peak_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # macOS counts bytes, unlike Linux.
+    if peak_bytes > _MEMORY_BYTES_MAX:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)  # The peak never falls, and the failure has yet to be reported.
+        raise MemoryError
