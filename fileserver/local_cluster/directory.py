@@ -7,6 +7,7 @@ that the cluster doesn't run already, and all ports.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -197,7 +198,7 @@ def prepare_resizing(directory: Path, config: ClusterConfig, nodes: int) -> Clus
 
 
 def last_line(log_file: Path) -> str:
-    """Return the last line of a log, or why the log can't be written to.
+    """Return the last line of a log that says something, or why the log can't be written to.
 
     The latter reveals a disk that has become read-only: the server ends, and can't log why.
     """
@@ -208,4 +209,22 @@ def last_line(log_file: Path) -> str:
             lines = file.read().decode("utf-8", "replace").splitlines()
     except OSError as error:
         return f"{log_file}: {error.strerror or error}"
-    return lines[-1] if lines else "its log is empty"
+    if not lines:
+        return "its log is empty"
+    return _error_in_group(lines) or lines[-1]
+
+
+def _error_in_group(lines: list[str]) -> str | None:
+    """Return the last error of the exception group with which a log ends, if it does. Its last line is only a frame."""
+    if not re.fullmatch(r" +\+-+", lines[-1]):
+        return None
+    error = None
+    for line in reversed(lines):
+        text = line.partition("| ")[2]
+        is_frame = line.lstrip().startswith("+")
+        if error is not None and (is_frame or text.startswith('  File "')):
+            break
+        # A message may span lines, of which the first names the type. "and 3 more exceptions" names none.
+        if re.match(r"[\w.<>]+(: |$)", text):
+            error = text
+    return error

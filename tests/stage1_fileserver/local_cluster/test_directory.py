@@ -3,6 +3,7 @@
 import os
 import socket
 import subprocess
+import traceback
 from pathlib import Path
 
 import attrs
@@ -90,3 +91,17 @@ def test_the_last_line_of_a_log_or_why_it_is_not_writable(tmp_path: Path) -> Non
         assert last_line(log_file) == f"{log_file}: Read-only file system"
     finally:
         subprocess.run(["umount", str(tmp_path)], check=True)
+
+
+@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize("depth", [1, 3])
+@pytest.mark.parametrize("more", ["", "\n\n  details\nhint: replace it"])
+def test_a_crash_is_reported_by_the_error_inside_its_group(tmp_path: Path, count: int, depth: int, more: str) -> None:
+    with pytest.raises(OSError, match="disk") as raised:
+        raise OSError(f"the disk failed{more}") from KeyError("an earlier error")
+    group = ExceptionGroup("from a nursery", [raised.value] * count)
+    for _ in range(depth - 1):
+        group = ExceptionGroup("from a nursery", [group])
+    log_file = tmp_path / "server.log"
+    log_file.write_text("".join(traceback.format_exception(group)))
+    assert last_line(log_file) == "OSError: the disk failed"
