@@ -5,10 +5,10 @@ import inspect
 import io
 import os
 import random
+import stat
 import threading
 import time
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path
 
 import anyio
 import pytest
@@ -48,10 +48,12 @@ def folder(request):
 
 def open_sockets():
     found = set()
-    for descriptor in Path("/proc/self/fd").iterdir():
+    for descriptor in map(int, os.listdir("/dev/fd")):
         with suppress(OSError):
-            found.add(str(descriptor.readlink()))
-    return {each for each in found if each.startswith("socket:")}
+            status = os.fstat(descriptor)
+            if stat.S_ISSOCK(status.st_mode):
+                found.add((descriptor, status.st_ino))
+    return found
 
 
 @asynccontextmanager
@@ -79,7 +81,6 @@ def test_both_clients_have_the_same_methods(blocking, asynchronous):
 
 
 @pytest.mark.slow
-@pytest.mark.linux("/proc")
 def test_many_tasks_share_a_few_connections_and_each_gets_its_own_reply(run, folder):
     async def main(client):
         before, most = open_sockets(), 0
@@ -108,7 +109,6 @@ def test_many_tasks_share_a_few_connections_and_each_gets_its_own_reply(run, fol
     run(main, name="many")
 
 
-@pytest.mark.linux("/proc")
 def test_a_refused_request_does_not_affect_those_that_are_sent_with_it(run, folder):
     async def main(client):
         async def work(number):
@@ -128,7 +128,6 @@ def test_a_refused_request_does_not_affect_those_that_are_sent_with_it(run, fold
     run(main)
 
 
-@pytest.mark.linux("/proc")
 def test_cancelled_tasks_do_not_disturb_the_others(run, folder):
     async def main(client):
         cancelled = 0
@@ -154,7 +153,6 @@ def test_cancelled_tasks_do_not_disturb_the_others(run, folder):
 
 
 @pytest.mark.parametrize("turns", range(0, 24, 2))
-@pytest.mark.linux("/proc")
 def test_a_lone_request_can_be_cancelled_at_any_point(run, folder, turns):
     async def main(client):
         async with anyio.create_task_group() as group:
@@ -169,7 +167,6 @@ def test_a_lone_request_can_be_cancelled_at_any_point(run, folder, turns):
     run(main)
 
 
-@pytest.mark.linux("/proc")
 def test_asyncio_can_cancel_in_its_own_way_and_needs_no_context_manager(cluster, folder):
     async def main():
         client = AsyncClient(cluster.servers)
@@ -185,7 +182,6 @@ def test_asyncio_can_cancel_in_its_own_way_and_needs_no_context_manager(cluster,
     asyncio.run(main())
 
 
-@pytest.mark.linux("/proc")
 def test_pipelined_changes_are_made_once_while_the_leader_dies(run, cluster, folder):
     async def main(client):
         halfway = anyio.Event()
@@ -208,7 +204,6 @@ def test_pipelined_changes_are_made_once_while_the_leader_dies(run, cluster, fol
         cluster.restart(leader)
 
 
-@pytest.mark.linux("/proc")
 def test_all_waiting_tasks_learn_that_no_server_answers(run):
     async def main(client):
         async def work(number):
@@ -224,7 +219,6 @@ def test_all_waiting_tasks_learn_that_no_server_answers(run):
 
 
 @pytest.mark.parametrize("turns", range(1, 5))
-@pytest.mark.linux("/proc")
 def test_the_client_works_after_asyncio_has_cancelled_all_tasks(cluster, folder, turns):
     async def hold(client):
         async with client.lock(f"{folder}lock"):
@@ -245,7 +239,6 @@ def test_the_client_works_after_asyncio_has_cancelled_all_tasks(cluster, folder,
     asyncio.run(main())
 
 
-@pytest.mark.linux("/proc")
 def test_a_change_that_cannot_be_encoded_does_not_affect_the_next(run, folder):
     async def main(client):
         with pytest.raises(BadRequestError):
@@ -256,7 +249,6 @@ def test_a_change_that_cannot_be_encoded_does_not_affect_the_next(run, folder):
     run(main)
 
 
-@pytest.mark.linux("/proc")
 def test_requests_that_make_the_server_hang_up_do_not_make_others_back_off(monkeypatch):
     for name in ("PATIENCE_SECONDS", "_PAUSE_SECONDS_MIN", "_PAUSE_SECONDS_MAX"):
         monkeypatch.setattr(retries, name, 1000)  # A single pause would exceed the timeout.
@@ -278,7 +270,6 @@ def test_requests_that_make_the_server_hang_up_do_not_make_others_back_off(monke
         anyio.run(main, small.servers)
 
 
-@pytest.mark.linux("/proc")
 def test_a_download_that_asyncio_has_cancelled_leaves_the_file_alone(cluster, folder, monkeypatch):
     monkeypatch.setattr(driver, "_BLOCKED_SECONDS", 60)
     has_begun = threading.Event()
@@ -302,7 +293,6 @@ def test_a_download_that_asyncio_has_cancelled_leaves_the_file_alone(cluster, fo
     asyncio.run(main())
 
 
-@pytest.mark.linux("/proc")
 def test_an_upload_from_a_stalled_pipe_can_be_cancelled(run, folder, monkeypatch):
     monkeypatch.setattr(driver, "_BLOCKED_SECONDS", 0.01)
     has_stalled, may_go_on, has_gone_on = threading.Event(), threading.Event(), threading.Event()
@@ -326,7 +316,6 @@ def test_an_upload_from_a_stalled_pipe_can_be_cancelled(run, folder, monkeypatch
     run(main)
 
 
-@pytest.mark.linux("/proc")
 def test_a_negative_quota_is_called_a_quota(run):
     async def main(client):
         with pytest.raises(BadRequestError, match="the quota is not a whole number"):

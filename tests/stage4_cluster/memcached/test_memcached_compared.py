@@ -10,8 +10,8 @@ import socket
 import subprocess
 from base64 import b64decode
 from collections.abc import Iterator
-from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 
 import pytest
 import trio
@@ -34,20 +34,20 @@ def quintet(make_cluster: MakeCluster) -> Iterator[TextClient]:
 
 
 @pytest.fixture
-def memcached(quintet: TextClient, tmp_path: Path) -> Iterator[TextClient]:
+def memcached(quintet: TextClient) -> Iterator[TextClient]:
     if shutil.which("memcached") is None:
         pytest.skip("memcached isn't installed")
     version = subprocess.check_output(["memcached", "-V"]).split()[1]
     if quintet.ask(b"version\r\n").split()[1] != version:
         pytest.skip(f"memcached {version.decode()} isn't the version that Quintet follows")
-    path = tmp_path / "socket"
     with (
-        subprocess.Popen(["memcached", "-u", getpass.getuser(), "-s", path]) as process,
+        TemporaryDirectory() as folder,  # On macOS, tmp_path is too long for a socket's address.
+        subprocess.Popen(["memcached", "-u", getpass.getuser(), "-s", f"{folder}/socket"]) as process,
         socket.socket(socket.AF_UNIX) as connection,
     ):
 
         async def connects() -> bool:
-            return connection.connect_ex(str(path)) == 0
+            return connection.connect_ex(f"{folder}/socket") == 0
 
         try:
             trio.run(eventually, "memcached listens", connects)
