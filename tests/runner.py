@@ -32,17 +32,22 @@ ROOT = Path(__file__).resolve().parent.parent
 STEPS = {
     "core": "what the assignment asks for: read, write, cas, delete and expiry, Raft, the node, and five servers",
     "full": "lint, types and tests",
-    "all": "lint, types, thorough and evidence",
+    "all": "lint, types, thorough, evidence and platforms",
     "quick": "lint and the default tests",
     "lint": "ruff",
     "types": "mypy --strict",
     "tests": "all tests but the slowest ones and the evidence",
     "thorough": "also the slowest tests, with all repetitions and the check of coverage",
     "evidence": "installation, simulation, fault injection, fuzzing and the lab's own tests",
+    "platforms": "Windows Python under Wine, an ARM server under qemu, and an imitation of macOS",
     "product": "three minutes of random steps on real programs and servers",
     "sample": "what CI adds to the default tests: the tier full, coverage, and long tests that depend on the commit",
 }
-COMBINED = {"full": ("lint", "types", "tests"), "all": ("lint", "types", "thorough", "evidence"), "quick": ("lint",)}
+COMBINED = {
+    "full": ("lint", "types", "tests"),
+    "all": ("lint", "types", "thorough", "evidence", "platforms"),
+    "quick": ("lint",),
+}
 FOLDERS = {name: stage.folder for name, stage in stages.STAGES.items() if name not in STEPS} | {
     "browser": "tests/stage4_cluster/browser",
     "simulation": "tests/stage5_evidence/simulation",
@@ -104,6 +109,11 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     if "product" in wanted:
         search = pytest_command(1, "tests/product/test_product.py", *pytest_options)
         steps.append(Step("pytest: the whole product", search, {"PRODUCT_SECONDS": "180"}))
+    if "platforms" in wanted:
+        steps.append(Step("pytest: other platforms", pytest("tests/platforms")))
+    elif "sample" in wanted:
+        imitation = pytest_command(1, "tests/platforms/test_like_macos.py", *pytest_options)
+        steps.append(Step("pytest: the imitation of macOS", imitation))
     if paths := [FOLDERS.get(each, each) for each in options.what if each not in STEPS]:
         steps.append(Step("pytest", pytest(*paths)))
     if "evidence" in wanted or "sample" in wanted:

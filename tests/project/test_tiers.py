@@ -50,12 +50,14 @@ def test_alone(): pass
 @pytest.mark.in_every_sample
 def test_always(): pass
 """,
+    "platforms/conftest.py": "pytestmark = [pytest.mark.evidence, pytest.mark.platforms]",
+    "platforms/test_other.py": "def test_platform(): pass",
     "project/test_last.py": "def test_project(): pass",
 }
 QUICK = ["unmarked", "assigned", "chosen", "project"]
 FULL = [*QUICK, "marked_file", "marked_folder", "short"]
 EVIDENCE = [f"{name}[{number}]" for name in ("long", "computing") for number in range(tiers.SAMPLES)]
-ALL = [*FULL, "slow_case[1]", *EVIDENCE, "alone", "always"]
+ALL = [*FULL, "slow_case[1]", *EVIDENCE, "alone", "always", "platform"]
 
 
 @pytest.fixture
