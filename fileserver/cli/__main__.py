@@ -30,6 +30,8 @@ PROGRAMS: Final = {
 }
 LAB: Final = frozenset({"bench", "simulate", "torture"})
 """Programs that test and measure the file server."""
+_LINUX_ONLY: Final = frozenset({"bench", "torture"})
+"""These depend on /proc, on other processes' CPU clocks and on namespaces."""
 _TASKS: Final = frozenset({"init", "join", "check", "recover"})
 """The commands of ``bin/fileserver`` that run no server. Their exit status 0 means that they have finished."""
 
@@ -57,6 +59,8 @@ def _usage() -> str:
 def run(name: str, typed_name: str) -> None:
     """Load and run a program. Its help shows ``typed_name``, the command that the user has typed."""
     refusal = support.needs_unix(typed_name)
+    if name in _LINUX_ONLY and {"-h", "--help", "--version"}.isdisjoint(sys.argv[1:]):
+        refusal = support.needs_linux(typed_name)
     if refusal and name != "fs":
         print(refusal, file=sys.stderr)
         sys.exit(Exit.UNUSABLE)

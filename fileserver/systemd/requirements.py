@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
+from fileserver.platforms import support
 from fileserver.systemd.ownership import USER
 from fileserver.systemd.unit import PACKAGE_PARENT
 
@@ -29,7 +30,7 @@ class ServiceError(Exception):
 
 def check_machine() -> None:
     """Check that this process can install a service."""
-    if not Path("/run/systemd/system").is_dir():
+    if support.needs_linux("systemd") or not Path("/run/systemd/system").is_dir():
         raise ServiceError("systemd doesn't run on this machine; leave out --service, and run the program yourself")
     if os.geteuid() != 0:
         raise ServiceError("only root can install a service; run this with sudo")

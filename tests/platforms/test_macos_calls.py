@@ -1,0 +1,154 @@
+"""The branches for macOS, one at a time. Calls that Linux lacks are replaced, following Apple's manual pages."""
+
+import ctypes
+import errno
+import fcntl
+import os
+import resource
+import signal
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from fileserver.cli.__main__ import run
+from fileserver.host.durable_file import write_durably
+from fileserver.host.process.free_memory import FreeMemory, Memory
+from fileserver.platforms import inspection, machine, server_sockets, support
+from fileserver.server.directory import pidfile
+from fileserver.server.frontends.limits import raise_open_files_limit
+from raftnode import portable
+from tests.course import isolation
+
+pytestmark = pytest.mark.full
+needs_ps = pytest.mark.skipif(not Path("/bin/ps").exists(), reason="ps isn't installed")
+
+F_FULLFSYNC = 51
+
+
+@pytest.fixture(autouse=True)
+def darwin(monkeypatch: pytest.MonkeyPatch) -> None:
+    system = SimpleNamespace(**vars(sys) | {"platform": "darwin"})
+    for module in (inspection, isolation, machine, portable, server_sockets, support):
+        monkeypatch.setattr(module, "sys", system)
+
+
+def record_flushes(monkeypatch: pytest.MonkeyPatch, error: int | None = None) -> list[str]:
+    calls = []
+
+    def control(_descriptor: int, command: int) -> None:
+        assert command == F_FULLFSYNC
+        calls.append("full")
+        if error is not None:
+            raise OSError(error, os.strerror(error))
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", F_FULLFSYNC, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", control)
+    monkeypatch.setattr(os, "fsync", lambda _: calls.append("plain"))
+    return calls
+
+
+def test_a_file_and_its_directory_are_flushed_fully(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    calls = record_flushes(monkeypatch)
+    write_durably(tmp_path / "a", "content")
+    assert calls == ["full", "full"]
+
+
+def test_a_network_share_gets_a_plain_flush(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = record_flushes(monkeypatch, errno.ENOTSUP)
+    portable.flush_data(0)
+    assert calls == ["full", "plain"]
+
+
+def test_a_failed_flush_is_not_hidden_by_a_second_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = record_flushes(monkeypatch, errno.EIO)
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+        portable.flush_data(0)
+    assert calls == ["full"]
+
+
+def test_free_memory_comes_from_sysctl(monkeypatch: pytest.MonkeyPatch) -> None:
+    values = {b"hw.memsize": bytes(ctypes.c_uint64(16 << 30)), b"kern.memorystatus_level": bytes(ctypes.c_int(25))}
+    pointer = ctypes.c_void_p
+
+    @ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_char_p, pointer, ctypes.POINTER(ctypes.c_size_t), pointer, ctypes.c_size_t)
+    def sysctlbyname(name, result, size, _new, _new_size):
+        if size[0] != len(values[name]):
+            return -1
+        ctypes.memmove(result, values[name], size[0])
+        return 0
+
+    monkeypatch.setattr(ctypes.CDLL, "sysctlbyname", sysctlbyname, raising=False)
+    assert FreeMemory().read() == Memory(4 << 30, 16 << 30)
+
+
+@needs_ps
+def test_ps_follows_a_process_through_its_life() -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        try:
+            assert inspection.is_running(process.pid)
+            process.send_signal(signal.SIGSTOP)
+            os.waitpid(process.pid, os.WUNTRACED)
+            assert inspection.process_state(process.pid) == "T"
+        finally:
+            process.kill()
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        assert not inspection.is_running(process.pid)
+    assert inspection.process_state(process.pid) == ""
+    assert inspection.resident_bytes(os.getpid()) > 10 << 20
+
+
+@needs_ps
+def test_a_reused_process_id_is_not_mistaken_for_a_server(tmp_path: Path) -> None:
+    path = tmp_path / "pid"
+    path.write_text(f"{os.getpid()}\n")
+    assert pidfile.holder(path) is None
+    with pidfile.held(path):
+        assert pidfile.holder(path) == os.getpid()
+
+
+def test_no_port_is_reserved_twice() -> None:
+    with ExitStack() as stack:
+        assert len({server_sockets.reserve_port(stack) for _ in range(500)}) == 500
+
+
+def test_a_claim_keeps_out_other_clusters_but_not_the_server() -> None:
+    with ExitStack() as stack, socket.create_server(("127.0.0.1", 0)) as server:
+        server_sockets.claim_address(stack, "test", server.getsockname())
+        with pytest.raises(OSError, match="in use"):
+            server_sockets.claim_address(stack, "test", server.getsockname())
+
+
+def test_the_limit_on_open_files_stays_below_a_hidden_maximum(monkeypatch: pytest.MonkeyPatch) -> None:
+    def set_limit(_kind: int, limits: tuple[int, int]) -> None:
+        if limits[0] > 10240:
+            raise ValueError("current limit exceeds maximum limit")
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (256, resource.RLIM_INFINITY))
+    monkeypatch.setattr(resource, "setrlimit", set_limit)
+    assert raise_open_files_limit() == 8192
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork")
+def test_the_grader_stops_code_that_uses_too_much_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    def work(finish: isolation.Finish) -> str:
+        try:
+            with isolation.limited(5, lambda _: finish("out of time"), memory=True):
+                while True:
+                    os.getpid()
+        except MemoryError:
+            return "out of memory"
+
+    monkeypatch.setattr(resource, "getrusage", lambda _: SimpleNamespace(ru_maxrss=3 << 30))
+    assert isolation.isolated(work) == "out of memory"
+
+
+@pytest.mark.parametrize("name", ["bench", "torture"])
+def test_programs_that_need_linux_say_so(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        run(name, name)
+    assert capsys.readouterr().err == f"{name} needs Linux: run it in a Linux virtual machine\n"
