@@ -1,4 +1,4 @@
-"""The cores and the memory of this machine."""
+"""The cores and the memory of this machine, and a process's share of them."""
 
 from __future__ import annotations
 
@@ -7,6 +7,9 @@ import errno
 import os
 import sys
 
+if sys.platform == "linux":
+    import resource
+
 
 def usable_cores() -> int:
     """Return the number of cores on which this process may run."""
@@ -14,6 +17,20 @@ def usable_cores() -> int:
         return len(os.sched_getaffinity(0))
     else:
         return os.cpu_count() or 1
+
+
+def run_only_when_idle() -> None:
+    """Let this process use only the CPU time that no other wants. Only Linux can do that."""
+    if sys.platform == "linux" and hasattr(os, "SCHED_IDLE"):
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+
+
+def limit_memory(process_id: int, size_bytes: int) -> None:
+    """Limit the data of another process. Raises OSError, also on systems other than Linux."""
+    if sys.platform == "linux":
+        resource.prlimit(process_id, resource.RLIMIT_DATA, (size_bytes, size_bytes))
+    else:
+        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
 
 def memory_from_sysctl() -> tuple[int, int] | None:

@@ -48,7 +48,7 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 
 def now() -> float:
     """Return the time on a clock that all processes share, and that advances while the computer sleeps."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 def adopt_orphans() -> None:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from fileserver.mount.fuse.immutable import mutable
+from fileserver.platforms import support
 
 DEVICE: Final = "/dev/fuse"
 PROGRAM: Final = "fusermount3"
@@ -48,7 +49,7 @@ class _Listed(NamedTuple):
 
 def check_system() -> None:
     """Check that this machine has FUSE, and that we may use it. Raises MountError."""
-    if sys.platform != "linux":
+    if support.needs_linux("mounting"):
         raise MountError("mounting needs Linux: use put and get instead")
     if shutil.which(PROGRAM) is None:
         raise MountError(f"{PROGRAM} isn't installed: install the package fuse3")

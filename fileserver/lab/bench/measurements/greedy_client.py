@@ -7,7 +7,6 @@ do for it.
 
 from __future__ import annotations
 
-import os
 import socket
 import statistics
 import struct
@@ -28,6 +27,7 @@ from fileserver.lab.bench.measurements.rounds import MeasureOptions, compare, fi
 from fileserver.lab.bench.results import GrowthResult
 from fileserver.lab.workers import workers
 from fileserver.local_cluster.launcher import LocalCluster, NotReady
+from fileserver.platforms.machine import run_only_when_idle
 from raftnode.eventloop.polling import READABLE, WRITABLE, make_poller
 
 FILES: Final = 100_000
@@ -80,8 +80,7 @@ def reconnect(server: Address, _requests: bytes, seconds: float) -> int:
 
 def _act(greed: Greed, server: Address, seconds: float) -> int:
     """Be greedy, in a process that does nothing else."""
-    if hasattr(os, "SCHED_IDLE"):
-        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    run_only_when_idle()
     return greed.act(server, greed.requests, seconds)
 
 

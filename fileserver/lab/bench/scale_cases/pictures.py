@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 import shutil
 import socket
 import time
@@ -18,6 +17,7 @@ from fileserver.config import Address
 from fileserver.lab.bench.local import await_settled, local_servers, process_figure, written_bytes
 from fileserver.lab.bench.scale_cases import Row, Run
 from fileserver.local_cluster.launcher import LocalCluster
+from fileserver.platforms.machine import limit_memory
 
 PICTURES: Final = 100_000
 PICTURE_BYTES: Final = 55_000
@@ -90,7 +90,7 @@ def _restart(cluster: LocalCluster, *server_ids: int) -> float:
     started_at = time.monotonic()
     for server_id in server_ids:
         cluster.launch(server_id)
-        resource.prlimit(cluster.pid(server_id), resource.RLIMIT_DATA, (CAP_BYTES, CAP_BYTES))
+        limit_memory(cluster.pid(server_id), CAP_BYTES)
     await_settled(cluster, _PATIENCE_SECONDS)
     return time.monotonic() - started_at
 

@@ -26,6 +26,7 @@ from pathlib import Path
 from types import FrameType
 
 from fileserver.lab.system_tools import run_tool
+from fileserver.platforms import support
 
 INSIDE_VARIABLE = "QUINTET_TORTURE_INSIDE"
 """An environment variable of the program inside, with the id of the process outside."""
@@ -70,7 +71,7 @@ def try_out(flags: int) -> bool:
 @functools.cache
 def _possible_flags() -> int | None:
     """Return the namespaces that this user may make, as short-lived processes find out; None if they aren't enough."""
-    if not sys.platform.startswith("linux") or shutil.which("ip") is None:
+    if support.needs_linux("a namespace") or shutil.which("ip") is None:
         return None
     python = [sys.executable, *(["-P"] if sys.flags.safe_path else [])]  # See `programs.module_command`.
     enough = _NEW_MOUNTS | _NEW_NETWORK | _NEW_PROCESSES
