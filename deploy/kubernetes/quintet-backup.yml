@@ -4,34 +4,24 @@
 #
 #   kubectl exec quintet-1 -- quintet-fs users add admin --admin ''
 #
-# For secure.yml, instead uncomment the three lines that end in "TLS", and store the authority's certificate:
+# For secure.yml, instead uncomment the three lines that end in "TLS", and store the CA certificate:
 #
 #   kubectl exec quintet-1 -- cat /var/lib/quintet/ca.pem | kubectl create configmap quintet-ca --from-file=ca.pem=/dev/stdin
 #
-# Then make the job's user, store its token, and make the first backup. The last command, which needs an admin of
-# Kubernetes, keeps the backups if somebody deletes the claim, as `kubectl delete` does for this file or the namespace:
+# Then create the job's user, store its token, and take the first backup. The last command, which needs an admin of
+# Kubernetes, keeps the backups even if somebody deletes the claim or the namespace:
 #
 #   token=$(kubectl exec quintet-1 -- quintet-fs users add backup --backup) &&
 #     printf %s "$token" | kubectl create secret generic quintet-backup --from-file=token=/dev/stdin
-#   kubectl apply -f deploy/kubernetes/quintet-backup.yml
+#   kubectl apply -f deploy/kubernetes/backup-claim.yml -f deploy/kubernetes/quintet-backup.yml
 #   kubectl create job quintet-backup-first --from=cronjob/quintet-backup
 #   kubectl wait --for=condition=Complete --timeout=1h job/quintet-backup-first
 #   kubectl patch pv "$(kubectl get pvc quintet-backup -o jsonpath='{.spec.volumeName}')" \
 #     -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
 #
-# Choose a storage class with hard links that doesn't share the servers' disks. --with-keys needs a user with --backup-keys.
-# restore.yml gets files back, and `kubectl delete cronjob quintet-backup` removes the job. See docs/backups.md.
+# --with-keys needs a user with --backup-keys. restore.yml restores files. `kubectl delete` on this file removes the job
+# and keeps the backups. See docs/backups.md.
 
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: quintet-backup
-  labels: {app.kubernetes.io/name: quintet-backup}
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: {storage: 30Gi}
----
 apiVersion: batch/v1
 kind: CronJob
 metadata:

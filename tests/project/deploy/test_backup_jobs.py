@@ -52,7 +52,8 @@ def systemd() -> Job:
 
 def cron_job() -> dict[str, Any]:
     """Return the specification of each job, after checking that it uses the claim."""
-    claim, cron = yaml.safe_load_all(MANIFEST.read_text())
+    claim = yaml.safe_load(MANIFEST.with_name("backup-claim.yml").read_text())
+    cron = yaml.safe_load(MANIFEST.read_text())
     spec = cron["spec"]["jobTemplate"]["spec"]
     pod = spec["template"]["spec"]
     (volume,), (mount,) = pod["volumes"], pod["containers"][0]["volumeMounts"]
