@@ -5,10 +5,10 @@
 #   kubectl wait --for=condition=Ready --timeout=5m pod/rescue-3
 #   kubectl exec rescue-3 -- quintet-fileserver check .
 #
-# To move that server's files into a hidden directory, so that the volume counts as empty:
+# To move that server's files into a hidden directory, so that the volume counts as empty (refused while it runs):
 #
-#   kubectl exec rescue-3 -- sh -c 'mv [cs]* "$(mktemp -d .old-XXXX)"'
-#   kubectl delete pod rescue-3 quintet-3 --ignore-not-found
+#   kubectl exec rescue-3 -- quintet-set-aside . &&
+#     kubectl delete pod rescue-3 quintet-3 --ignore-not-found
 #
 # With secure.yml, then run the join for that pod. For a lost majority, see "On a bad day" in docs/containers.md.
 

@@ -2,7 +2,7 @@
 # registry, and put its name below. Then, in the checkout:
 #
 #   kubectl apply -f deploy/kubernetes/secure.yml
-#   for n in 1 2 3 4 5; do until kubectl exec quintet-$n -- true; do sleep 2; done; done
+#   for n in 1 2 3 4 5; do for try in $(seq 150); do kubectl exec quintet-$n -- true && break; sleep 2; done; done
 #   kubectl exec quintet-1 -- quintet-fileserver init --host quintet-1.quintet --listen '*' --alias quintet-client \
 #     --alias quintet-client.default --alias quintet-client.default.svc --alias quintet-client.default.svc.cluster.local
 #   kubectl exec quintet-1 -- quintet-fs health --wait 5m
