@@ -1,15 +1,17 @@
 # An application whose files are in the cluster's folder shop/, so they follow its pod to any node. It needs Kubernetes
 # 1.29 or newer, and a namespace that allows privileged containers. Put the name of your image below. For the cluster of
-# secure.yml, make a user, store its token and the authority, and start the application:
+# secure.yml, create a user, store its token and the CA certificate, add a retention rule so that you can undo a
+# deletion, and start the application:
 #
 #   token=$(kubectl exec quintet-1 -- quintet-fs users add shop --write shop/) &&
 #     printf %s "$token" | kubectl create secret generic shop-quintet --from-file=token=/dev/stdin \
 #       --from-literal=ca.pem="$(kubectl exec quintet-1 -- cat /var/lib/quintet/ca.pem)"
+#   kubectl exec quintet-1 -- quintet-fs --user operator keep shop/ --days 7 --versions 10
 #   kubectl apply -f deploy/kubernetes/volume.yml
 #   kubectl rollout status deployment shop
 #
-# In the container "app", put your own image, user and args, and keep the rest. Give quintet-volume the same user. In
-# another namespace than the cluster's, QUINTET_SERVERS is quintet-client.NAMESPACE. See docs/containers.md.
+# In the container "app", put your own image, user and args, and keep the rest. Give quintet-volume the same user.
+# Outside the cluster's namespace, QUINTET_SERVERS is quintet-client.NAMESPACE. See docs/containers.md.
 
 apiVersion: apps/v1
 kind: Deployment
@@ -32,17 +34,21 @@ spec:
           restartPolicy: Always # A sidecar: it starts before the application, and stops after it.
           image: quintet
           terminationMessagePolicy: FallbackToLogsOnError
-          command: [quintet-volume, "10001:10001", shop/, /volume/data]
+          command: [quintet-volume, "10001:10001", shop/, /mnt/volume/data] # Ubuntu's AppArmor allows FUSE below /mnt.
           env:
             - {name: QUINTET_SERVERS, value: "quintet-client:8080"}
             - {name: QUINTET_CA, value: /etc/quintet/ca.pem}
             - {name: QUINTET_USER, value: shop}
             - {name: QUINTET_TOKEN_FILE, value: /etc/quintet/token}
           startupProbe:
-            exec: {command: [mountpoint, -q, /volume/data]}
+            exec: {command: [mountpoint, -q, /mnt/volume/data]}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 60
+          readinessProbe: # stat asks the cluster.
+            exec: {command: [sh, -c, mountpoint -q /mnt/volume/data && stat -f /mnt/volume/data]}
+            periodSeconds: 5
+            timeoutSeconds: 10
           resources:
             requests: {cpu: 100m, memory: 256Mi}
           securityContext: # Kubernetes lets only privileged containers propagate their mounts.
@@ -51,9 +57,30 @@ spec:
             runAsGroup: 0
             readOnlyRootFilesystem: true
           volumeMounts:
-            - {name: volume, mountPath: /volume, mountPropagation: Bidirectional}
+            - {name: volume, mountPath: /mnt/volume, mountPropagation: Bidirectional}
             - {name: spool, mountPath: /var/lib/quintet}
             - {name: login, mountPath: /etc/quintet}
+        # Kubernetes neither restarts a sidecar that is killed while its pod terminates, nor removes a pod that has a
+        # dead mount. So this container unmounts too, as soon as the application has left the mount.
+        - name: unmount
+          restartPolicy: Always
+          image: quintet
+          command:
+            - sh
+            - -c
+            - |
+              trap : TERM
+              sleep infinity & wait
+              while grep -q ' /mnt/volume/data ' /proc/self/mountinfo; do fusermount3 -u /mnt/volume/data; sleep 0.2; done
+          resources:
+            requests: {cpu: 1m, memory: 8Mi}
+          securityContext:
+            privileged: true
+            runAsUser: 0
+            runAsGroup: 0
+            readOnlyRootFilesystem: true
+          volumeMounts:
+            - {name: volume, mountPath: /mnt/volume, mountPropagation: Bidirectional}
       containers:
         - name: app
           image: quintet
@@ -75,7 +102,7 @@ spec:
               trap exit TERM
               ln -sfn / /volume/in-use || exit
               until cd /volume/data && mountpoint -q . && [ -w . ]; do echo waiting for the mount; sleep 1; done 2>/dev/null
-              sleep 2000000000 & # It stays in this mount for the probe, whereas the application may change its directory.
+              sleep 2000000000 & # Unlike the application, it stays in this mount: for the probe, and to keep it busy.
               ln -sfn /proc/$!/cwd /volume/in-use && exec "$@"
             - sh
           livenessProbe: # Restart the application if its mount has ended, since open files stay unusable.

@@ -86,7 +86,11 @@ containerd &
 until ctr version; do sleep 1; done
 for each in pause quintet; do ctr --namespace k8s.io images import $each.tar; done
 for each in 1 2; do ctr --namespace k8s.io images tag localhost/quintet:latest localhost/quintet:$each; done
-exec kubelet --config kubelet.yml --kubeconfig /root/.kube/config --node-ip 10.0.0.1
+# To take the kubelet down, a test creates /root/hold and kills it.
+while true; do
+    kubelet --config kubelet.yml --kubeconfig /root/.kube/config --node-ip 10.0.0.1 || [ -e /root/hold ]
+    while [ -e /root/hold ]; do sleep 1; done
+done
 END
 tar -C /usr/bin -c catatonit | podman import --quiet --change 'ENTRYPOINT ["/catatonit","-P"]' - localhost/pause:1
 podman save --quiet --output pause.tar localhost/pause:1

@@ -51,6 +51,14 @@ with Client(servers.split(","), timeout_seconds=120, **options) as client:
 _IDLE: Final = 'import os; os.chdir("/"); print("idle", flush=True); time.sleep(1e6)'
 IDLE_APPLICATION: Final = f"""sed -i -E 's|^( *)while True:|\\1{_IDLE}\\n&|'"""
 """Makes the example in a ``volume.yml`` open its database, leave the volume and do nothing, so it notices no error."""
+_SAVING: Final = (
+    'import os, pathlib, signal; db.close(); os.chdir("/"); '
+    "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM]); "
+    'print("idle", flush=True); signal.sigwait([signal.SIGTERM]); time.sleep(8); '
+    'pathlib.Path("/volume/data/state").write_text("saved"); raise SystemExit'
+)
+SAVING_APPLICATION: Final = f"""sed -i -E 's|^( *)while True:|\\1{_SAVING}\\n&|'"""
+"""Makes the example leave the volume with no file open, and save the file ``state`` eight seconds after SIGTERM."""
 
 
 def instructions(path: str) -> list[str]:

@@ -213,6 +213,6 @@ def test_systemd_leaves_a_gateway_that_ran_out_of_memory_to_its_server() -> None
 
 def test_the_parent_of_a_mount_is_not_a_directory_that_the_kubelet_empties() -> None:
     pod = yaml.safe_load((DEPLOY / "kubernetes/volume.yml").read_text())["spec"]["template"]["spec"]
-    (sidecar,) = pod["initContainers"]
+    sidecar, _ = pod["initContainers"]
     (parent,) = [each["name"] for each in sidecar["volumeMounts"] if each.get("mountPropagation") == "Bidirectional"]
     assert {"name": parent, "emptyDir": {"medium": "Memory"}} in pod["volumes"]

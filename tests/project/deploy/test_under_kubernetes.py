@@ -93,9 +93,11 @@ def create(machine: ContainerMachine, document: object) -> None:
 def recover_from_a_lost_majority(machine: ContainerMachine) -> None:
     machine.run("kubectl delete events --field-selector reason=FailedPreStopHook")
     assert machine.run(guide("--replicas 0")).count("intact") == 2
+    machine.run("kubectl wait --for=delete --timeout=5m pod -l app.kubernetes.io/name=quintet")
     assert not failed_hooks(machine, "default")
     machine.run("kubectl delete pvc data-quintet-{3,4,5}")
     machine.converse(guide("rescue-2 -- quintet-fileserver recover"), "Make a new cluster?", "y")
+    until("all pods run", lambda: machine.succeeds("for n in 1 3 4 5; do kubectl exec quintet-$n -- true; done"))
     assert machine.run(f"{FS} read greeting") == "hello"
 
 
@@ -142,6 +144,9 @@ class TestWithUsers:
         def log() -> str:
             return machine.attempt("kubectl logs deployment/shop -c app").stdout
 
+        def is_ready() -> bool:
+            return machine.succeeds(f"kubectl wait --for=condition=Ready --timeout=0 pod/{pod()}")
+
         def goes_on(last: int) -> None:
             """Wait until a new run of the application adds rows, and check that none was lost or used again."""
             until("the application goes on", lambda: min(orders(log()), default=0) > last)
@@ -152,19 +157,45 @@ class TestWithUsers:
         machine.run(script)
         goes_on(0)
         assert "shop.db" in machine.run(f"{FS} ls shop/")
+        assert "shop/" in machine.run(f"{FS} keep")
+
+        # The pod is deleted by force while the kubelet is down, which then cleans up while the containers still run.
+        machine.run("kubectl exec deployment/shop -c app -- touch /volume/data/invoice-{1..20}")
+        old = pod()
+        last = orders(log())[-1]
+        uid = machine.run(f"kubectl get pod {old} -o jsonpath={{.metadata.uid}}")
+        machine.run("touch /root/hold; kill $(pidof kubelet)")
+        until("the kubelet is down", lambda: not machine.succeeds("pidof kubelet"))
+        machine.run(f"kubectl delete pod {old} --force --grace-period 0; rm /root/hold")
+        goes_on(last)
+        assert machine.run(f"{FS} list shop/").count("invoice-") == 20
+
+        # The pod is unready while its token is revoked, and recovers once the Secret holds a valid one.
+        until("the pod is ready", is_ready)
+        machine.run(f"{FS} users token shop")
+        until("the pod is unready", lambda: not is_ready())
+        last = max(orders(log()), default=last)
+        machine.run(guide("kubectl patch secret"))
+        until("the application goes on", lambda: max(orders(log()), default=0) > last + 1)
+        until("the pod is ready", is_ready)
 
         # While the sidecar can't mount, the directory underneath stays closed and empty.
         last = orders(log())[-1]
         machine.run(f"{FS} users change shop --read other/; kill -9 $({process_of(pod(), 'mount')})")
+        current_uid = machine.run(f"kubectl get pod {pod()} -o jsonpath={{.metadata.uid}}")
+        underneath = f"/var/lib/kubelet/pods/{current_uid}/volumes/kubernetes.io~empty-dir/volume/data"
+        # The pod's status may still describe an earlier sidecar, so it doesn't show that the next one has started.
+        listing = f"{ON_THE_NODE} find {underneath} -printf '%m %f,'"
+        until("the dead mount is removed", lambda: machine.succeeds(listing))
         until("the sidecar fails", lambda: "needs a permission" in machine.run(f"kubectl describe pod {pod()}"))
-        underneath = "/var/lib/kubelet/pods/*/volumes/kubernetes.io~empty-dir/volume/data"
-        assert machine.run(f"{ON_THE_NODE} find {underneath} -printf '%m %f,'") == "0 data,"
+        assert not is_ready()
+        assert machine.run(listing) == "0 data,"
+        assert "not permitted" in machine.attempt(f"{ON_THE_NODE} touch {underneath}/stray").stderr
         machine.run(f"{FS} users change shop --write shop/")
         goes_on(last)
 
         # Both are killed while the pod is deleted, and the application starts in a new pod with another mount.
         old, last = pod(), orders(log())[-1]
-        uid = machine.run(f"kubectl get pod {old} -o jsonpath={{.metadata.uid}}")
         machine.run(
             f"app=$({process_of(old, 'app')}) mount=$({process_of(old, 'mount')}); kill -STOP $app\n"
             f"kubectl delete pod {old} --wait=false\n"
@@ -172,7 +203,6 @@ class TestWithUsers:
             'until journalctl --unit k8s-unshare | grep --count "$stopping"; do sleep 1; done\n'
             "kill -9 $mount $app"
         )
-        machine.run(f"{ON_THE_NODE} {guide('umount', 'reference/containers.md').replace('POD_UID', uid)}")
         machine.run(f"kubectl wait --for=delete --timeout=5m pod/{old}")
         goes_on(last)
 
@@ -181,9 +211,11 @@ class TestWithUsers:
         machine.run("kubectl rollout status deployment shop")
         until("it runs", lambda: "idle" in log())
         first = machine.run(container_of(pod(), "app"))
-        machine.run(f"kill -9 $(pgrep --parent $({process_of(pod(), 'mount')}))")
+        machine.run(f"kill -9 $(pgrep --oldest --parent $({process_of(pod(), 'mount')}))")
         until("it runs again", lambda: machine.run(container_of(pod(), "app")) != first and "idle" in log())
         machine.run("kubectl delete -f deploy/kubernetes/volume.yml --cascade=foreground --timeout 5m")
+        until("the kubelet has cleaned up", lambda: not machine.succeeds(f"test -e /var/lib/kubelet/pods/{uid}"))
+        assert machine.run(f"{FS} list shop/").count("invoice-") == 20
         machine.run(ENFORCE + "restricted")
         assert "fuse.quintet" not in machine.run(f"{ON_THE_NODE} cat /proc/self/mountinfo")
 
@@ -201,6 +233,7 @@ class TestWithUsers:
         _, authority, job = instructions("kubernetes/quintet-backup.yml")
         machine.run(authority + job.replace("--timeout=1h", "--timeout=5m"))
         machine.run(f"{FS} rm shop/prices")
+        machine.run("kubectl delete -f deploy/kubernetes/quintet-backup.yml")  # The backups outlive the job.
         login, restore = instructions("kubernetes/restore.yml")
         machine.converse(login, "Token of admin: ", token)
         machine.run(restore)

@@ -17,6 +17,7 @@ from tests.project.deploy.runtimes import (
     DIRECTORY,
     IDLE_APPLICATION,
     MARKS,
+    SAVING_APPLICATION,
     admin_token,
     check_database,
     guide,
@@ -172,6 +173,30 @@ class TestWithUsers:
         assert len(machine.run("bin/fs members").split("quintet-")) == 6
         assert machine.run("bin/fs read greeting") == "hello"
 
+    def test_the_volume_outlasts_the_last_save(self, machine: ContainerMachine) -> None:
+        def await_run(number: int) -> None:
+            until("the application runs", lambda: log_of(machine, "till-app-1").count("idle") == number)
+
+        (script,) = instructions("compose/volume.yml")
+        *setup, start = script.replace("shop", "till").splitlines()
+        machine.run("\n".join(setup))
+        machine.run(f"sed -i s/shop/till/g ~/till/compose.yml; {SAVING_APPLICATION} ~/till/compose.yml; {start}")
+        await_run(1)
+
+        # An engine that restarts ignores depends_on. Podman has no daemon, so stop and start as Docker's does. The
+        # servers stand for a cluster on other machines, and stay up.
+        machine.run("podman stop till-mount-1 & podman stop till-app-1; wait $!")
+        assert inspect(machine, "till-mount-1", ".State.ExitCode") == "0"
+        assert machine.run("bin/fs read till/state") == "saved"
+        machine.run("bin/fs rm till/state; podman start till-app-1; podman start till-mount-1")
+        await_run(2)
+
+        # `docker compose restart` begins like this, while the application runs. Podman's default timeout for it is 0.
+        machine.run("docker compose -f ~/till/compose.yml restart --timeout 90 mount")
+        assert machine.run("bin/fs read till/state") == "saved"
+        await_run(3)
+        machine.run("docker compose -f ~/till/compose.yml down")
+
     def test_the_volume(self, machine: ContainerMachine) -> None:
         def goes_on(app: str, last: int) -> int:
             """Wait for a new row, and check that none was lost or used again."""
@@ -186,15 +211,25 @@ class TestWithUsers:
         shop = "docker compose -f ~/shop/compose.yml"
         goes_on("shop-app-1", 0)
         assert "shop.db" in machine.run("bin/fs ls shop/")
+        assert "shop/" in machine.run("bin/fs keep")
         machine.run(f"kill -9 {inspect(machine, 'shop-mount-1', '.State.Pid')}")
         goes_on("shop-app-1", orders(log_of(machine, "shop-app-1"))[-1])
 
+        # The token is rotated, and then revoked before its file is replaced by a new one.
+        machine.run(SECURE + guide(">~/shop/token").replace("1h", "5s") + "sleep 6")
+        goes_on("shop-app-1", orders(log_of(machine, "shop-app-1"))[-1])
+        machine.run("bin/fs users token shop >~/shop/new-token")
+        until("the sidecar is unhealthy", lambda: not machine.succeeds("podman healthcheck run shop-mount-1"))
+        machine.run("mv ~/shop/new-token ~/shop/token")
+        goes_on("shop-app-1", orders(log_of(machine, "shop-app-1"))[-1])
+
         # Without the mount, the application waits, even if it is restarted.
-        machine.run("podman stop shop-mount-1; podman stop shop-app-1")
+        machine.run("podman stop shop-app-1; podman stop shop-mount-1")
         log = log_of(machine, "shop-app-1")
         machine.run("podman start shop-app-1")
         until("it waits", lambda: log_of(machine, "shop-app-1")[len(log) :].count("waiting for the mount") > 2)
         assert not machine.succeeds("podman exec shop-app-1 touch /volume/data/stray")
+        assert not machine.succeeds("touch /mnt/quintet-shop/data/stray")  # Not even as root.
         assert (orders(log_of(machine, "shop-app-1")), machine.run("ls -A /mnt/quintet-shop/data")) == (orders(log), "")
         machine.run("podman start shop-mount-1")
         goes_on("shop-app-1", orders(log)[-1])
@@ -209,7 +244,7 @@ class TestWithUsers:
         # An application that notices nothing is restarted too.
         machine.run(f"{IDLE_APPLICATION} ~/shop/compose.yml; {shop} up --detach")
         until("it runs", lambda: "idle" in log_of(machine, "shop-app-1"))
-        machine.run("podman restart shop-mount-1")
+        machine.run(f"kill -9 {inspect(machine, 'shop-mount-1', '.State.Pid')}")
         until("it runs again", lambda: log_of(machine, "shop-app-1").count("idle") == 2)
         machine.run(f"{shop} down")
         assert not machine.succeeds("grep quintet-other/data /proc/self/mountinfo")
