@@ -84,12 +84,10 @@ class SocketChannel:
         return False
 
     def unacknowledged_bytes(self) -> int:
-        if sys.platform != "linux":
-            return 0
-        try:
-            return int.from_bytes(fcntl.ioctl(self._socket, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
-        except (OSError, ValueError):  # The socket is closed.
-            return 0
+        if sys.platform == "linux":
+            with suppress(OSError, ValueError):  # The socket is closed.
+                return int.from_bytes(fcntl.ioctl(self._socket, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+        return 0
 
     def shut_down(self) -> None:
         with suppress(OSError):
