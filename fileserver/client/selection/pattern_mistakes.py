@@ -191,7 +191,7 @@ def _other_readings(pattern: str) -> Iterator[list[str]]:
         re.sub(r"\s+#.*", "", pattern).strip().strip("'\"\u2018\u2019\u201c\u201d"),
         pattern.removeprefix("- "),  # A filter rule of rsync or rclone
         _from_expression(pattern),
-        re.sub(r"\\(?=[\w.])|/(?:\.?/)+", "/", pattern),
+        re.sub(r"\\(?=[\w.])|(?<=\w)\\(?=\*)|/(?:\.?/)+", "/", pattern),
         pattern if "*" in pattern else pattern.replace("[", r"\["),
         path_of(pattern.encode(errors="surrogateescape")).decode(errors="surrogateescape"),
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import re
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Mapping
@@ -15,6 +14,7 @@ import anyio.to_thread
 
 from fileserver.model.checksums import ALGORITHMS, Hash
 from fileserver.model.files import CHECKSUM_PREFIX
+from fileserver.platforms.entries import entries
 
 FASTEST: Final = "crc32c"
 _ETAG: Final = "etag"
@@ -68,7 +68,7 @@ class Digests:
         """Add a file that is expected to have this size, without moving its position. Return these digests."""
 
         def add_piece(offset: int) -> None:
-            self.write(os.pread(file.fileno(), min(_PIECE_BYTES, size_bytes + 1), offset))
+            self.write(entries.read_at(file.fileno(), min(_PIECE_BYTES, size_bytes + 1), offset))
 
         if size_bytes < _PIECE_BYTES:
             add_piece(0)

@@ -28,6 +28,7 @@ from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report
 from fileserver.client.sync.transfer import Rules, Transfer
 from fileserver.model.names import name_of, path_of
+from fileserver.platforms.local_names import may_be_short_name, why_forbidden, with_slashes
 
 
 class UsageError(ValueError):
@@ -151,12 +152,15 @@ async def _with_meant_patterns(transfer: Transfer, parents: Collection[bytes]) -
         return is_remote or realpath(expanduser(expandvars(path))) in map(realpath, directories)
 
     def place_of(directory: bytes) -> bytes:
-        path = relpath(realpath(directory), realpath(transfer.directory.path)) + b"/"
+        try:
+            path = with_slashes(relpath(realpath(directory), realpath(transfer.directory.path))) + b"/"
+        except ValueError:  # It is on another drive.
+            return b""
         return transfer.for_patterns(path) if is_plain(path) and transfer.root_of(path) in transfer.roots else b""
 
     exclusions = await corrected(
         with_subdirectories(transfer.rules.exclusions, place_of, warn),
-        (*map(abspath, directories), *folders),
+        [with_slashes(abspath(each)) for each in directories] + [*folders],
         is_top,
         partial(_paths_for_patterns, transfer),
         warn,
@@ -228,8 +232,8 @@ def _local_ends(paths: Sequence[bytes], local: bytes | None, *, are_several: boo
         return _Ends(local, {path.removeprefix(parent_of(path)): path for path in paths})
     (path,) = paths
     if is_directory(path):
-        return _Ends(local or _local_name(path), {b"": path})
-    if local is None or local.endswith(b"/") or isdir(local):
+        return _Ends(local or _directory_name(path), {b"": path})
+    if local is None or with_slashes(local).endswith(b"/") or isdir(local):
         return _Ends(local or b".", {_local_name(path): path})
     directory, name = split(local)
     return _Ends(directory or b".", {name: path})
@@ -254,6 +258,17 @@ def _local_name(path: bytes) -> bytes:
     name = last_of(path)
     if not is_plain(name):
         raise UsageError(f"no local name follows from {path.decode()!r}: add LOCAL")
+    return name
+
+
+def _directory_name(folder: bytes) -> bytes:
+    """Return the default target for a folder. It is opened like a path of the user's, so nothing checks it later."""
+    name = _local_name(folder)
+    why = why_forbidden(name)
+    if may_be_short_name(name) and exists(name) and name not in os.listdir(b"."):
+        why = "it is the short name of another local file"
+    if why:
+        raise UsageError(f"no local name follows from {folder.decode()!r} ({why}): add LOCAL")
     return name
 
 

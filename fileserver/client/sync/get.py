@@ -39,10 +39,13 @@ from fileserver.client.sync.transfer import RemoteTree, Transfer
 from fileserver.model.files import Name
 from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
 from fileserver.model.names import name_of
+from fileserver.platforms.entries import entries
+from fileserver.platforms.local_names import why_forbidden
 
 _ATTEMPTS: Final = 5
 _LINK_BYTES_MAX: Final = 4095
 _PARTLY_READABLE: Final = "nothing was deleted, because --delete needs the permission to read the whole folder"
+_NO_LINKS: Final = "it is a symbolic link, and get creates none on Windows; exclude it, or use WSL"
 _HOLE: Final = bytes(4096)
 _BARE_FOLDER: Final = RemoteFile(
     name=b"", version=0, size_bytes=0, modified_us=0, mtime_ns=None, permissions=None, is_link=False, checksum=None
@@ -238,6 +241,8 @@ class _Attempt:
         bytes_max = self._transfer.directory.component_bytes_max
         if path and not is_plain(path):
             return "a local path can't have a NUL or a component that is empty, . or ..; get this file by itself"
+        if why := why_forbidden(path):
+            return f"{why}; get this file by itself, under another name"
         if len(path) > bytes_max:
             longest = max(map(len, path.split(b"/")))
             if longest > bytes_max:
@@ -263,6 +268,7 @@ class _Attempt:
         self._local = tree.files
         kept = tree.excluded | tree.errors.keys() | (tree.files.keys() & remote.skipped.keys())
         kept |= tree.files.keys() & lost
+        kept |= {path for path in remote.files.keys() - self._remote.keys() if why_forbidden(path)} & tree.files.keys()
         if unknown := remote.unknown:
             named = set(unknown.names)
             names = ((path, name_of(transfer.remote_path(path))) for path in tree.files if path)
@@ -348,6 +354,8 @@ class _Attempt:
         obstacle = self._local.get(path[:-1])
         if obstacle is not None and not stat.S_ISLNK(obstacle.mode):
             raise OSError(errno.EEXIST, "a local file is in the way; remove it, or use --delete")
+        if obstacle is not None and not entries.CREATES_LINKS:  # No earlier download can have put it there.
+            raise OSError(errno.EEXIST, "a local link or junction is in the way; remove it, or use --delete")
         if not self._rules.is_dry_run:
             if obstacle is not None:
                 self._target.remove(path[:-1])
@@ -401,6 +409,8 @@ class _Attempt:
                     self._report(path)(None)
                 else:
                     self._transfer.report.unchanged()
+            elif remote.is_link and not entries.CREATES_LINKS:
+                self._transfer.report.failed(path, _NO_LINKS)
             elif remote.is_link:
                 self._links[path] = (await self._transfer.client.read(remote.name, version=remote.version)).content
             elif self._rules.is_dry_run:
@@ -421,7 +431,7 @@ class _Attempt:
         permissions = None if remote.is_link else self._target.permissions_for(path, local, remote.permissions)
         has_metadata = remote.is_link or (has_time and permissions in (None, permissions_of(local.mode)))
         # A change in place would also show through other hard links, and only the owner may make it.
-        is_ours = local.links == 1 and (os.geteuid() in (0, local.owner) or is_foreign(transfer, local))
+        is_ours = local.links == 1 and (entries.user_id() in (0, local.owner) or is_foreign(transfer, local))
         try:
             if not await has_same_content(transfer, path, local, remote, may_download=True):
                 return False
@@ -555,6 +565,6 @@ class _Sink:
 
     def _write_at(self, offset: int, data: bytes) -> None:
         while data:
-            count = os.pwrite(self._file.fileno(), data, offset)
+            count = entries.write_at(self._file.fileno(), data, offset)
             offset += count
             data = data[count:]

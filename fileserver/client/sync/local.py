@@ -1,6 +1,6 @@
 """Reads the local side of a transfer: a directory that no path and no symbolic link leads out of.
 
-Every access starts at the directory's descriptor and opens one component at a time with ``O_NOFOLLOW``. So it also
+Every access starts at the directory's handle and opens one component at a time, following no link. So it also
 stays inside if somebody replaces a subdirectory with a link in the meantime.
 """
 
@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 
 from fileserver.client.selection.paths import SPECIAL_COMPONENTS, folded, last_of, parent_of
 from fileserver.client.sync.file_systems import FileSystems
+from fileserver.platforms.entries import entries
+from fileserver.platforms.local_names import may_be_short_name, why_forbidden
 
-_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY
-_UNLISTED: Final = getattr(os, "O_PATH", 0)
 _TEMPORARY: Final = re.compile(rb"\.quintet-([0-9]{1,7})-[0-9a-f]{12}\.part")
 """The name of a file that is being downloaded, with the id of the process."""
 _COMPONENT_BYTES_MAX: Final = 255
@@ -72,23 +72,21 @@ class Directory:
         self.path: Final = path
         self.component_bytes_max = _COMPONENT_BYTES_MAX
         self.file_systems: FileSystems
-        self._descriptor: int | None = None
+        self._top: entries.Handle | None = None
 
     def open(self) -> None:
         """Open the directory, or again if it has been replaced."""
         self.close()
         self.file_systems = FileSystems()
-        try:
-            self._descriptor = os.open(self.path, _DIRECTORY)
-        except PermissionError:  # Files can be read and written in a directory that mustn't be listed.
-            self._descriptor = os.open(self.path, _DIRECTORY | _UNLISTED)
-        self.component_bytes_max = os.fpathconf(self._descriptor, "PC_NAME_MAX")
+        self._top = entries.open_top(self.path)
+        self.component_bytes_max = entries.name_bytes_max(self._top)
 
     def close(self) -> None:
         """Close the directory."""
-        descriptor, self._descriptor = self._descriptor, None
-        if descriptor is not None:
-            os.close(descriptor)
+        top = self._top
+        self._top = None
+        if top is not None:
+            entries.close(top)
 
     def scan(self, roots: Collection[bytes], is_excluded: Callable[[bytes], bool]) -> Tree:
         """List the whole directory if the root is the top, and otherwise the entries with the names of the roots.
@@ -96,10 +94,10 @@ class Directory:
         A directory that isn't open is empty.
         """
         tree = Tree({}, {}, [], set())
-        if self._descriptor is None:
+        if self._top is None:
             return tree
         if b"" in roots:
-            tree.files[b""] = LocalFile.of(os.fstat(self._descriptor))
+            tree.files[b""] = LocalFile.of(entries.directory_status(self._top))
             pending = [b""]
         else:
             pending = self._add(b"", self._names_of(roots), tree, is_excluded)
@@ -113,7 +111,9 @@ class Directory:
 
     def _names_of(self, roots: Collection[bytes]) -> list[bytes]:
         names = [*map(last_of, roots)]
-        if len({*map(folded, names)}) < len(names):  # Where case is ignored, one entry would answer to two names.
+        has_twins = len({*map(folded, names)}) < len(names)
+        # One entry can answer to several names, and only the listing shows its real one.
+        if has_twins or any(may_be_short_name(name) or why_forbidden(name) for name in names):
             with suppress(PermissionError):
                 return sorted({*names}.intersection(self.names_in(b"")))
         return names
@@ -124,7 +124,7 @@ class Directory:
         with self.opened(parent) as directory:
             for name in names:
                 try:
-                    file = LocalFile.of(os.lstat(name, dir_fd=directory))
+                    file = LocalFile.of(entries.status(directory, name))
                 except OSError as error:
                     if error.errno in (errno.ENOENT, errno.ENAMETOOLONG):
                         continue
@@ -145,11 +145,7 @@ class Directory:
     def names_in(self, path: bytes) -> list[bytes]:
         """Return the sorted names in a directory."""
         with self.opened(path) as directory:
-            listed = os.open(b".", _DIRECTORY, dir_fd=directory)  # The top may have been opened with O_PATH.
-        try:
-            return sorted(map(os.fsencode, os.listdir(listed)))
-        finally:
-            os.close(listed)
+            return entries.names_in(directory)
 
     def temporary_at_top(self) -> list[bytes]:
         """Return the temporary files at the top, if that can be listed."""
@@ -161,18 +157,14 @@ class Directory:
         """Return what has the name of a file or directory, if anything does."""
         try:
             with self.beside(path) as (directory, name):
-                return LocalFile.of(os.lstat(name, dir_fd=directory))
+                return LocalFile.of(entries.status(directory, name))
         except (FileNotFoundError, NotADirectoryError):
             return None
 
-    def open_entry(self, path: bytes) -> int:
-        """Return a descriptor for reading a file or directory. The caller closes it."""
-        with self.beside(path) as (directory, name):  # Without O_NONBLOCK, opening a pipe would wait.
-            return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
-
     def read(self, path: bytes) -> FileIO:
         """Open a regular file for reading."""
-        descriptor = self.open_entry(path)
+        with self.beside(path) as (directory, name):
+            descriptor = entries.open_to_read(directory, name)
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             os.close(descriptor)
             raise OSError(errno.EINVAL, "it is no longer a regular file")
@@ -181,28 +173,28 @@ class Directory:
     def read_link(self, path: bytes) -> bytes:
         """Return the target of a link."""
         with self.beside(path) as (directory, name):
-            return os.readlink(name, dir_fd=directory)
+            return entries.read_link(directory, name)
 
     @contextmanager
-    def beside(self, path: bytes) -> Iterator[tuple[int, bytes]]:
-        """Yield the descriptor of the directory that contains a path, and the name in there."""
+    def beside(self, path: bytes) -> Iterator[tuple[entries.Handle, bytes]]:
+        """Yield the handle of the directory that contains a path, and the name in there."""
         with self.opened(parent_of(path)) as directory:
             yield directory, _checked(last_of(path)) if path else b"."
 
     @contextmanager
-    def opened(self, path: bytes) -> Iterator[int]:
-        """Yield the descriptor of a subdirectory, or of the top."""
-        if self._descriptor is None:
+    def opened(self, path: bytes) -> Iterator[entries.Handle]:
+        """Yield the handle of a subdirectory, or of the top."""
+        if self._top is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
-        directory = os.dup(self._descriptor)
+        directory = entries.duplicate(self._top)
         try:
             for component in path.split(b"/")[:-1]:
                 parent = directory
-                directory = os.open(_checked(component), _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory)
-                os.close(parent)
+                directory = entries.open_directory(parent, _checked(component))
+                entries.close(parent)
             yield directory
         finally:
-            os.close(directory)
+            entries.close(directory)
 
 
 def _checked(component: bytes) -> bytes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import stat
 from contextlib import suppress
 from io import FileIO
@@ -12,7 +11,16 @@ from typing import Final
 from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.selection.choosing import select_file
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
-from fileserver.client.selection.paths import ancestors_of, counterpart_of, is_directory, parent_of, parents_of
+from fileserver.client.selection.paths import (
+    ancestors_of,
+    counterpart_of,
+    folded,
+    is_directory,
+    is_plain,
+    last_of,
+    parent_of,
+    parents_of,
+)
 from fileserver.client.sync.checksums import STORED, Digests
 from fileserver.client.sync.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
 from fileserver.client.sync.local import LocalFile, Tree
@@ -32,6 +40,8 @@ from fileserver.model.metadata import (
     permissions_of,
 )
 from fileserver.model.names import name_of
+from fileserver.platforms.entries import entries
+from fileserver.platforms.local_names import why_forbidden
 
 _NOT_DATA: Final = "the cluster has {} of this name; remove or exclude the local file"
 
@@ -128,8 +138,35 @@ class Put:
             for path in missing
             if not unknown.isdisjoint((path, *ancestors_of(path))) or self._is_link_missing_on_foreign_disk(path)
         }
+        for path in sorted(self._unrepresentable(missing) - kept):
+            shown = self._transfer.remote_path(path).decode(errors="backslashreplace")
+            self._report.warn(f"not deleted, because the local directory can't hold its name: {shown}")
+            kept.add(path)
         kept |= parents_of([*kept, *self._remote.excluded, *skipped])
         return [path for path in missing if path not in kept]
+
+    def _unrepresentable(self, missing: list[bytes]) -> set[bytes]:
+        """Return the remote files that may only be missing locally because ``get`` couldn't create them."""
+        forbidden = {path for path in missing if why_forbidden(path)}
+        allowed = {*missing} - forbidden
+        aliases = {path for path in allowed | parents_of(allowed) if self._is_alias(path)}
+        if not aliases:
+            return forbidden
+        # If the local spelling is new to the cluster, the user has renamed the entry, and the old name has to go.
+        stored = self._remote.paths | parents_of(self._remote.paths)
+        renamed = {folded(path) for path in self._local if path not in stored}
+        shadowed = {path for path in aliases if folded(path) not in renamed}
+        return forbidden | {path for path in allowed if not shadowed.isdisjoint((path, *ancestors_of(path)))}
+
+    def _is_alias(self, path: bytes) -> bool:
+        """Return whether the file system takes a name for that of another entry, such as ``readme`` for ``README``."""
+        if path in self._local or counterpart_of(path) in self._local or parent_of(path) not in self._local:
+            return False
+        directory = self._transfer.directory
+        with suppress(OSError):
+            if is_plain(path) and directory.find(path) is not None:
+                return last_of(path) not in directory.names_in(parent_of(path))
+        return False
 
     def _is_link_missing_on_foreign_disk(self, path: bytes) -> bool:
         parent = self._local.get(parent_of(path))
@@ -242,9 +279,9 @@ class Put:
         remote_path = transfer.remote_path(path)
         if stat.S_ISLNK(mode):  # Programs that don't know links make a regular file with these permissions.
             mode = stat.S_IFLNK | 0o644
-        elif remote and not remote.is_link and not self._rules.is_forced:
+        elif remote and not remote.is_link and not (self._rules.is_forced and entries.HAS_MODES):
             has_made_up_mode = is_foreign(transfer, local)
-            # A trip over a USB stick mustn't make a private file public.
+            # A trip over a USB stick or Windows mustn't make a private file public.
             if has_made_up_mode and remote.permissions is not None:
                 mode = stat.S_IFMT(mode) | remote.permissions
         attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()
@@ -281,7 +318,7 @@ class _Source:
     def __init__(self, file: FileIO, meter: Meter) -> None:
         self._file: Final = file
         self._meter: Final = meter
-        self.described: Final = LocalFile.of(os.fstat(file.fileno()))
+        self.described: Final = LocalFile.of(entries.file_status(file.fileno()))
         self.seek = file.seek
         self.tell = file.tell
         self.seekable = file.seekable
@@ -297,6 +334,6 @@ class _Source:
         return self._checked(self._file.readall())
 
     def _checked(self, piece: bytes) -> bytes:
-        if LocalFile.of(os.fstat(self._file.fileno())) != self.described:
+        if LocalFile.of(entries.file_status(self._file.fileno())) != self.described:
             raise OSError(errno.EBUSY, "it changed while it was being read; run the command again")
         return piece

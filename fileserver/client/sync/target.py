@@ -11,7 +11,7 @@ import os
 import stat
 import threading
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from io import FileIO
 from typing import Final, NamedTuple
 
@@ -22,13 +22,14 @@ from fileserver.client.selection.paths import is_directory, last_of, parent_of
 from fileserver.client.sync.file_systems import flush_whole
 from fileserver.client.sync.local import Directory, LocalFile, temporary_name, writer_of
 from fileserver.model.metadata import permissions_of
+from fileserver.platforms.entries import entries
+from raftnode.portable import flush
 
 _FEW_FILES: Final = 16
 """Up to this many are flushed one by one, because flushing a whole file system also waits for other programs' data."""
 _GROUP_FILES: Final = 1000
 _GROUP_BYTES: Final = 64 << 20
 _OPEN_FILES_MAX: Final = 32
-_ACL: Final = "system.posix_acl_access"
 _WRONG_GROUP: Final = "user.quintet.wrong-group"
 """The extended attribute that tells later runs which group a file only has because its own couldn't be kept."""
 _REFUSALS: Final = frozenset((errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOVERFLOW))
@@ -80,18 +81,19 @@ class Target:
         """Open the directory, and return whether it had to be created. It then has at most these permissions."""
         missing = []
         path = os.path.abspath(self._directory.path)
-        while not os.path.lexists(path):
+        while not os.path.lexists(path) and path != os.path.dirname(path):  # On Windows, a drive can be missing.
             path = os.path.dirname(path)
             missing.append(path)
         if missing:
             os.makedirs(self._directory.path, _initial(permissions), exist_ok=True)
         for parent in missing:
-            with suppress(PermissionError), _closing(os.open(parent, os.O_RDONLY)) as descriptor:
-                _flush(descriptor)
+            with suppress(PermissionError), closing(Directory(parent)) as above:
+                above.open()
+                _flush_entry(above, b"")
         self._directory.open()
         self._flush_errno = None
         with self._directory.opened(b"") as top:
-            self._top_device = os.fstat(top).st_dev
+            self._top_device = entries.directory_status(top).st_dev
             self._written_files = 0
         return bool(missing)
 
@@ -101,9 +103,13 @@ class Target:
         async with self._open_files:
             with self._temporary(new.path) as (temporary, directory, name):
                 mode = 0o666 if new.permissions is None else 0o600
-                with FileIO(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=directory), "w") as file:
+                with FileIO(entries.create_file(directory, name, mode), "w") as file:
+                    if not entries.HAS_MODES:  # Only the list can keep others from reading what is written.
+                        _copy_acl(directory, new, file)
                     yield file
                     permissions = self._inherit(file.fileno(), new)
+                    if entries.HAS_MODES:
+                        _copy_acl(directory, new, file)
                     status = self._set_metadata(file.fileno(), permissions, new.mtime_ns)
                     self._written_files += 1
                     joins_group = self._written_files > _FEW_FILES and self._is_flushed_with_top(status.st_dev)
@@ -121,17 +127,17 @@ class Target:
         """Put a symbolic link in the place of the old file."""
         with self._temporary(new.path) as (temporary, directory, name):
             try:
-                os.symlink(target, name, dir_fd=directory)
+                entries.create_link(directory, name, target)
             except OSError as error:
                 if error.errno in _REFUSALS - {errno.EACCES}:
                     raise Unrepresentable("it is a symbolic link, and the local file system has none") from None
                 raise
-            if new.old is not None and os.geteuid() == 0:
+            if new.old is not None and entries.user_id() == 0:
                 with self._optional("owners of replaced files"):
-                    os.chown(name, new.old.owner, new.old.group, dir_fd=directory, follow_symlinks=False)
+                    entries.set_link_owner(directory, name, new.old.owner, new.old.group)
             if new.mtime_ns is not None:
                 with self._optional("times"):
-                    os.utime(name, ns=(new.mtime_ns, new.mtime_ns), dir_fd=directory, follow_symlinks=False)
+                    entries.set_link_time(directory, name, new.mtime_ns)
         self._publish(temporary, new)
 
     async def publish_group(self) -> None:
@@ -155,7 +161,7 @@ class Target:
             if new.old is None:
                 self.check_name(new.path)
             with self._directory.beside(new.path) as (directory, name):
-                os.rename(last_of(temporary), name, src_dir_fd=directory, dst_dir_fd=directory)
+                entries.rename(directory, last_of(temporary), name)
         except OSError as error:
             self._discard(temporary)
             is_bad_name = error.errno in (errno.EINVAL, errno.EILSEQ) and not isinstance(error, Unrepresentable)
@@ -165,7 +171,7 @@ class Target:
             new.report(None)
 
     @contextmanager
-    def _temporary(self, path: bytes) -> Iterator[tuple[bytes, int, bytes]]:
+    def _temporary(self, path: bytes) -> Iterator[tuple[bytes, entries.Handle, bytes]]:
         """Yield the path, directory and name for a temporary file, which is removed if the block fails."""
         temporary = parent_of(path) + temporary_name()
         self._unfinished.add(temporary)
@@ -179,7 +185,7 @@ class Target:
 
     def _discard(self, temporary: bytes) -> None:
         with suppress(OSError), self._directory.beside(temporary) as (directory, name):
-            os.unlink(name, dir_fd=directory)
+            entries.remove_file(directory, name)
         self._forget(temporary)
 
     def _forget(self, temporary: bytes) -> None:
@@ -200,11 +206,11 @@ class Target:
         with suppress(OSError), self._changing(new) as (directory, name):
             # A direct rename would do nothing. The detour isn't a temporary name, as a later run would remove it.
             detour = b"quintet-renamed-%b" % os.urandom(6).hex().encode()
-            os.rename(last_of(old), detour, src_dir_fd=directory, dst_dir_fd=directory)
+            entries.rename(directory, last_of(old), detour)
             try:
-                os.rename(detour, name, src_dir_fd=directory, dst_dir_fd=directory)
+                entries.rename(directory, detour, name)
             except BaseException:
-                os.rename(detour, last_of(old), src_dir_fd=directory, dst_dir_fd=directory)
+                entries.rename(directory, detour, last_of(old))
                 raise
             return name in self._directory.names_in(parent_of(new))
         return False
@@ -213,19 +219,19 @@ class Target:
         """Create a directory whose parent exists. Others never have more than these permissions."""
         with self._changing(path) as (directory, name):
             try:
-                os.mkdir(name, _initial(permissions), dir_fd=directory)
+                entries.create_directory(directory, name, _initial(permissions))
             except FileExistsError:
                 self.check_name(path)
-                if not stat.S_ISDIR(os.lstat(name, dir_fd=directory).st_mode):
+                if not stat.S_ISDIR(entries.status(directory, name).st_mode):
                     raise
 
     def remove(self, path: bytes) -> None:
         """Remove a file, a link or an empty directory."""
         with self._changing(path) as (directory, name), suppress(FileNotFoundError):
             if is_directory(path):
-                os.rmdir(name, dir_fd=directory)
+                entries.remove_directory(directory, name)
             else:
-                os.unlink(name, dir_fd=directory)
+                entries.remove_file(directory, name)
         self._unflushed.discard(path)
         self._unlocked.pop(path, None)
 
@@ -234,14 +240,18 @@ class Target:
         for path in temporary:
             if last_of(path) in _in_progress:
                 continue
-            if writer_of(path) == os.getpid() or not _is_running(writer_of(path)):  # In containers, ids repeat.
+            if writer_of(path) == os.getpid() or not entries.is_running(writer_of(path)):  # In containers, ids repeat.
                 with suppress(OSError):
                     self.remove(path)
 
     def update(self, path: bytes, permissions: int | None, mtime_ns: int | None) -> bool:
         """Set the permissions and the time of a file or directory in place. Return whether that made a difference."""
-        with _closing(self._directory.open_entry(path)) as descriptor:
-            before = os.fstat(descriptor)
+        if not entries.HAS_MODES:
+            permissions = None
+        with self._directory.beside(path) as (directory, name):
+            descriptor = entries.open_to_update(directory, name)
+        with _closing(descriptor):
+            before = entries.file_status(descriptor)
             if permissions is not None and is_directory(path):
                 # The local administrator has chosen the group of new files.
                 permissions |= before.st_mode & stat.S_ISGID
@@ -254,28 +264,32 @@ class Target:
         return (after.st_mode, after.st_mtime_ns) != (before.st_mode, before.st_mtime_ns)
 
     def _set_metadata(self, descriptor: int, permissions: int | None, mtime_ns: int | None) -> os.stat_result:
+        if permissions is not None and not entries.HAS_MODES:
+            if not permissions & stat.S_IROTH:
+                self._warn_once("permissions", "on Windows, even private files inherit those of their directory")
+            permissions = None
         if permissions is not None:
             with self._optional("permissions"):
-                os.fchmod(descriptor, permissions)
+                entries.set_permissions(descriptor, permissions)
         if mtime_ns is not None:
             with self._optional("times"):
-                os.utime(descriptor, ns=(mtime_ns, mtime_ns))
-        status = os.fstat(descriptor)
+                entries.set_time(descriptor, mtime_ns)
+        status = entries.file_status(descriptor)
         if permissions is not None and permissions_of(status.st_mode) != permissions & ~stat.S_ISGID:
             self._warn_once("permissions", "the file system ignores them")
         return status
 
     def _inherit(self, descriptor: int, new: Replacement) -> int | None:
-        """Give a file the owner, group and access control list of the one that it replaces. Return its permissions."""
+        """Give a file the owner and group of the one that it replaces. Return its permissions."""
         permissions = new.permissions
         old = new.old
         if old is None or not stat.S_ISREG(old.mode):
             return permissions
-        status = os.fstat(descriptor)
+        status = entries.file_status(descriptor)
         if status.st_gid != old.group:
             with self._optional("groups of replaced files"):
-                os.fchown(descriptor, -1, old.group)
-        group = os.fstat(descriptor).st_gid
+                entries.set_owner(descriptor, -1, old.group)
+        group = entries.file_status(descriptor).st_gid
         if permissions is not None and (group != old.group or self._has_wrong_group(new.path, old)):
             permissions = _without_group(permissions)
             if hasattr(os, "setxattr"):
@@ -283,14 +297,13 @@ class Target:
                     os.setxattr(descriptor, _WRONG_GROUP, b"%d" % group)
         if status.st_uid != old.owner:
             with self._optional("owners of replaced files"):
-                os.fchown(descriptor, old.owner, -1)
-        if hasattr(os, "getxattr"):
-            with suppress(OSError), self._directory.read(new.path) as file:
-                os.setxattr(descriptor, _ACL, os.getxattr(file.fileno(), _ACL))
+                entries.set_owner(descriptor, old.owner, -1)
         return permissions
 
     def permissions_for(self, path: bytes, local: LocalFile, wanted: int | None) -> int | None:
         """Return as much of the wanted permissions as an existing file may have."""
+        if not entries.HAS_MODES:
+            return None
         if wanted is not None and wanted != permissions_of(local.mode) and self._has_wrong_group(path, local):
             return _without_group(wanted)
         return wanted
@@ -298,7 +311,8 @@ class Target:
     def _has_wrong_group(self, path: bytes, local: LocalFile) -> bool:
         if hasattr(os, "getxattr"):
             with suppress(OSError), self._directory.read(path) as file:
-                return os.getxattr(file.fileno(), _WRONG_GROUP) == b"%d" % local.group
+                noted: bytes = os.getxattr(file.fileno(), _WRONG_GROUP)
+                return noted == b"%d" % local.group
         return False
 
     @contextmanager
@@ -318,15 +332,15 @@ class Target:
             )
 
     @contextmanager
-    def _changing(self, path: bytes) -> Iterator[tuple[int, bytes]]:
+    def _changing(self, path: bytes) -> Iterator[tuple[entries.Handle, bytes]]:
         """Yield a path's directory, ready for a change, and the name in there."""
         parent = parent_of(path)
         with self._directory.beside(path) as (directory, name):
-            status = os.fstat(directory)
-            if self._may_unlock and not status.st_mode & stat.S_IWUSR and status.st_uid == os.geteuid():
+            status = entries.directory_status(directory)
+            if self._may_unlock and not status.st_mode & stat.S_IWUSR and status.st_uid == entries.user_id():
                 self._unlocked[parent] = stat.S_IMODE(status.st_mode)
                 with suppress(OSError):
-                    os.fchmod(directory, self._unlocked[parent] | stat.S_IWUSR)
+                    entries.set_permissions(directory, self._unlocked[parent] | stat.S_IWUSR)
             self._unflushed.add(parent)
             yield directory, name
 
@@ -338,7 +352,7 @@ class Target:
             self._discard(temporary)
         for path, mode in [*self._unlocked.items()]:
             with suppress(OSError), self._directory.opened(path) as directory:
-                os.fchmod(directory, mode)
+                entries.set_permissions(directory, mode)
         self._unlocked.clear()
 
     def include_in_flush(self, path: bytes) -> None:
@@ -360,12 +374,11 @@ class Target:
             if not elsewhere:
                 return
             paths = [path for path in paths if path in elsewhere or parent_of(path) in elsewhere]
-        for path in paths:
+        for path in sorted(paths, key=is_directory):  # Flushing a directory completes the flush of its files.
             try:
-                with _closing(self._directory.open_entry(path)) as descriptor:
-                    _flush(descriptor)
+                _flush_entry(self._directory, path)
             except PermissionError:  # Without the permission to read a directory, there is no other way.
-                os.sync()
+                entries.flush_everything()
                 return
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):  # Somebody else has replaced it.
@@ -382,10 +395,10 @@ class Target:
         """
         with self._flush_lock, self._directory.opened(b"") as top:
             try:
-                flush_whole(top)
+                flush_whole(entries.descriptor_of(top))
             except OSError as error:
                 if error.errno in (errno.EBADF, errno.EACCES, errno.EPERM):  # The directory or the call is off limits.
-                    os.sync()
+                    entries.flush_everything()
                 else:
                     self._flush_errno = error.errno
             if self._flush_errno is not None:
@@ -402,9 +415,25 @@ def _without_group(permissions: int) -> int:
     return permissions & (~stat.S_IRWXG | (permissions & stat.S_IRWXO) << 3)
 
 
+def _copy_acl(directory: entries.Handle, new: Replacement, file: FileIO) -> None:
+    if new.old is not None and stat.S_ISREG(new.old.mode):
+        entries.copy_acl(directory, last_of(new.path), file.fileno())
+
+
 def _flush(descriptor: int) -> None:
+    with _unless_unsupported():
+        flush(descriptor)
+
+
+def _flush_entry(top: Directory, path: bytes) -> None:
+    with top.beside(path) as (directory, name), _unless_unsupported():
+        entries.flush_entry(directory, name)
+
+
+@contextmanager
+def _unless_unsupported() -> Iterator[None]:
     try:
-        os.fsync(descriptor)
+        yield
     except OSError as error:
         if error.errno not in (errno.EINVAL, errno.ENOSYS, errno.ENOTSUP):  # Network shares can't flush directories.
             raise
@@ -416,11 +445,3 @@ def _closing(descriptor: int) -> Iterator[int]:
         yield descriptor
     finally:
         os.close(descriptor)
-
-
-def _is_running(process_id: int) -> bool:
-    try:
-        os.kill(process_id, 0)
-    except OSError as error:
-        return isinstance(error, PermissionError)
-    return True

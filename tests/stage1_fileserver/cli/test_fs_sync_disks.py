@@ -235,6 +235,14 @@ def test_what_the_target_cannot_hold_is_reported_and_overwrites_nothing(fs: Run,
     assert contents(out) == {"A": b"upper", "D/f": b"upper", "mine": b"mine"}
 
 
+def test_put_deletes_a_renamed_file_but_not_one_that_get_had_to_skip(fs: Run, client: Client, exfat: Path) -> None:
+    out = exfat / "twins"
+    write(client, {"t/A": b"1", "t/a": b"2", "t/D/f": b"3", "t/d/g": b"4", "t/old": b"5"})
+    assert fs("get", "t/", out).returncode == 5
+    (out / "old").rename(out / "detour").rename(out / "OLD")
+    assert changes(fs("put", out, "t/", "--json", "--delete")) == ["delete t/old", "put t/OLD"]
+
+
 def test_a_trip_over_exfat_changes_no_mode_and_loses_no_link(fs: Run, exfat: Path) -> None:
     make_files(Path("in"), {"private/secret": b"1", "usual/f": b"2"})
     Path("in/link").symlink_to("usual")

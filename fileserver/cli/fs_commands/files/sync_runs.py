@@ -32,6 +32,7 @@ from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Rules, Transfer
 from fileserver.host.process.exit_status import Exit
+from fileserver.platforms.console import stop_signals
 
 _STANDARD_ERROR: Final = 2
 
@@ -233,7 +234,7 @@ class _Run:
                     raise click.UsageError(str(error)) from None
                 return await self._copy_all(transfers, copy)
 
-        with explained_errors(), handled_signals(self._end_by_signal, signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        with explained_errors(), handled_signals(self._end_by_signal, *stop_signals()):
             status, message = anyio.run(main)
         if message:
             fail(message, status)
