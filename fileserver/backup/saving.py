@@ -15,7 +15,7 @@ from fileserver.backup.progress import Progress
 from fileserver.backup.record_index import IndexWriter
 from fileserver.backup.restoring import check
 from fileserver.backup.sources import opened
-from fileserver.client import BadRequestError, Client, ProtocolError, UnsupportedError
+from fileserver.client import BadRequestError, Client, DeniedError, ProtocolError, UnsupportedError
 from fileserver.client.session import run
 from fileserver.host.durable_file import new_file
 from fileserver.model import queries
@@ -45,14 +45,19 @@ def save(
             with dump_of(client, query) as dump:
                 progress.start(dump.head.files)
                 _write(dump, file, progress)
-        except Interrupted:
+        except (Interrupted, DeniedError) as error:
             attempts_left -= 1
-            if not attempts_left:
+            if not attempts_left or not may_start_over(client, error):
                 raise
             file.seek(0)
             file.truncate()
         else:
             return dump
+
+
+def may_start_over(client: Client, error: Interrupted | DeniedError) -> bool:
+    """Return whether another dump may succeed. A server aborts a dump when its token is rotated."""
+    return isinstance(error, Interrupted) or client.session.servers.renew_token_after(error)
 
 
 def save_to_stream(

@@ -26,10 +26,10 @@ from fileserver.backup.dumps import DumpedFiles, Interrupted, dump_of
 from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Summary, summary_of
 from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
-from fileserver.backup.saving import ATTEMPTS, EVERYTHING
+from fileserver.backup.saving import ATTEMPTS, EVERYTHING, may_start_over
 from fileserver.backup.sources import DirectorySource
 from fileserver.backup.tree_writer import TreeWriter
-from fileserver.client import Client
+from fileserver.client import Client, DeniedError
 from fileserver.client.sync.file_systems import FileSystems
 from fileserver.host.durable_file import flush_directory, make_directories, opened_directory
 from fileserver.model import queries
@@ -115,8 +115,11 @@ class Series:
     def add(self, client: Client, progress: Progress, query: queries.Dump = EVERYTHING) -> Saved:
         """Make a backup, and point ``latest`` to it unless the cluster awaits its restore. Raises ClientError."""
         for _ in range(ATTEMPTS - 1):
-            with suppress(Interrupted):
+            try:
                 return self._attempt(client, progress, query)
+            except (Interrupted, DeniedError) as error:
+                if not may_start_over(client, error):
+                    raise
         return self._attempt(client, progress, query)
 
     def prune_after(self, saved: Saved, keep: int) -> None:
