@@ -20,7 +20,7 @@ from fileserver.cli.fs_commands import lock_guard as guard
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
-from fileserver.client import HeldLock, LockLostError
+from fileserver.client import DeniedError, HeldLock, LockLostError
 from fileserver.host.process.exit_status import Exit
 
 VERSION_VARIABLE: Final = b"QUINTET_LOCK_VERSION"
@@ -56,6 +56,8 @@ def lock(cluster: ClusterAccess, name: str, command: Sequence[str], wait: float 
         outcome, number = _run(command, held, lease)
         if outcome == guard.LOST:
             held.check()
+            with suppress(DeniedError):  # A revoked token can't release the lock either, which mustn't hide the loss.
+                stack.close()
             raise LockLostError(f"the lock {name} was lost: it couldn't be renewed in time")
         if outcome == guard.NOT_STARTED:
             status = Exit.COMMAND_NOT_FOUND if number == errno.ENOENT else Exit.NOT_EXECUTABLE
