@@ -232,3 +232,28 @@ def test_an_interrupted_first_start(set_variables, tmp_path, number, written):
         assert "AccessDenied" in container.get("http://localhost/bucket-99")
         assert len(container.fs("ls").split()) == 100
         assert "former" not in container.fs("users")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("released_only")
+def test_a_copied_volume_starts_elsewhere(set_variables, tmp_path):
+    volume = tmp_path / "volume"
+    (volume / "lost+found").mkdir(parents=True)
+    (volume / ".gitkeep").touch()
+    (volume / ".DS_Store").touch()
+    # Kubernetes sets the last two for a Service named quintet.
+    set_variables(buckets="photos", hosts="S3,localhost,s3", port="tcp://127.0.0.1:8380", service_host="127.0.0.1")
+    with started() as container:
+        container.wait_for(volume / "server-1/operator-token")
+        assert "QUINTET_HOSTS" not in container.get("http://s3/")
+        container.fs("write photos/cat meow")
+        container.stop(signal.SIGKILL)
+
+    copy = tmp_path / "copy"
+    subprocess.run(["cp", "-r", volume, copy], check=True)
+    subprocess.run(["chmod", "-R", "g+rwX", copy], check=True)  # As fsGroup does.
+    set_variables(dir=copy, admin_secret=NEW_SECRET)
+    with started() as container:
+        container.get("http://s3/")
+        assert container.fs("read photos/cat") == "meow"
+        container.run(sys.executable, *instruction("HEALTHCHECK")[1:])
