@@ -119,8 +119,12 @@ class ClusterAccess:
         if user and is_root() and not os.path.exists(login_path()):
             self.apply_login(login_path(os.path.expanduser(f"~{user}/.config")))
 
-    def follow_rotations(self) -> None:
-        """Let the clients of a long-running command reread the token file or the login."""
+    def follow_rotations(self, *, waits: bool = False) -> None:
+        """Let the clients of a long-running command reread the token file or the login.
+
+        With ``waits``, requests wait for a late token, even beyond ``--timeout``. That suits jobs that run until they
+        are stopped, but not commands whose exit status a script is waiting for.
+        """
         if self.login is None and self.token_file is None:
             return
         from fileserver.cli.fs_commands import rotation  # noqa: PLC0415 - it takes time, and few need it
@@ -133,11 +137,12 @@ class ClusterAccess:
         file = self.token_file
         if file is None and self._token is not None and not setting("token"):
             self._rotating_token = rotation.RotatingToken(
-                self.user, self._token, str(login_path()), lambda: self._reload_login().token
+                self.user, self._token, str(login_path()), lambda: self._reload_login().token, waits=waits
             )
         elif file is not None and file != "-" and os.path.isfile(file):  # A pipe can be read only once.
             token = ask_for_token(self.user, file)
-            self._rotating_token = rotation.RotatingToken(self.user, token, file, partial(rotation.token_in, file))
+            read = partial(rotation.token_in, file)
+            self._rotating_token = rotation.RotatingToken(self.user, token, file, read, waits=waits)
 
     def _reload_login(self) -> Login:
         """Adopt the stored login if it renews this command's login, and return the one that now applies."""

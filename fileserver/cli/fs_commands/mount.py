@@ -24,6 +24,7 @@ from fileserver.cli.terminal import one_line
 from fileserver.client.options import ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
 from fileserver.host.process.exit_status import Exit
+from fileserver.model.names import name_of
 from fileserver.mount.fuse.mounting import (
     LostWritesError,
     MountBrokeError,
@@ -109,7 +110,7 @@ def mount(
         )
         _allow_many_files()
         logging.basicConfig(format="%(message)s")
-        cluster.follow_rotations()
+        cluster.follow_rotations(waits=True)
         client = cluster.client_options()
         import uvloop  # noqa: PLC0415 - the help needn't wait for this
 
@@ -140,7 +141,8 @@ async def _serve(cluster: ClusterAccess, client: ClientOptions, options: MountOp
             asyncio.get_running_loop().add_signal_handler(number, served.end)
         line = f"mounted {os.fsdecode(options.folder) or 'all files'} on {directory}"
         loop = asyncio.get_running_loop()
-        with watching_access(client, options.folder, lambda why: loop.call_soon_threadsafe(served.give_up, why)):
+        prefix = name_of(options.folder)
+        with watching_access(client, prefix, lambda why: loop.call_soon_threadsafe(served.give_up, why)):
             await served.serve(lambda is_empty: _announce(f"{line} (no files yet)" if is_empty else line))
     finally:
         following.cancel()

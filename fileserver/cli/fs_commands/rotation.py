@@ -23,12 +23,13 @@ GRACE_SECONDS = 150.0
 class RotatingToken(RenewableAuth):
     """A token that is reread only when the cluster refuses it, so a half-written file can't displace a valid one."""
 
-    def __init__(self, user: str, token: str, source: str, read: Callable[[], str | None]) -> None:
-        """``read`` returns the token that is now in the file ``source``, if any."""
+    def __init__(self, user: str, token: str, source: str, read: Callable[[], str | None], *, waits: bool) -> None:
+        """``read`` returns the token that is now in the file ``source``, if any. ``waits`` enables the grace period."""
         self._user: Final = user
         self._token = token
         self._source: Final = source
         self._read: Final = read
+        self._waits: Final = waits
         self._has_worked = False
         self._refused_since: float | None = None
         self._is_waiting = False
@@ -61,6 +62,8 @@ class RotatingToken(RenewableAuth):
                 self._refused_since = None
             if self._refused_since is None:
                 return True
+            if not self._waits:
+                return False
             if not self._has_worked:  # A token that is wrong from the start is a mistake, and not a rotation.
                 return False
             if not self._is_waiting:

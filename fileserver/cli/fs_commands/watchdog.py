@@ -39,7 +39,7 @@ def watching_access(
 ) -> Iterator[None]:
     """Call ``stop`` with an explanation, from another thread, if the client is locked out during the block.
 
-    The job needs to list ``prefix``. Without one, only the certificates are checked.
+    The job needs to list ``prefix``, an escaped name. Without one, only the certificates are checked.
     """
     finished = threading.Event()
 

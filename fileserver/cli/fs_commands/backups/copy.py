@@ -79,7 +79,7 @@ def copy(
         raise click.UsageError("--to-cert needs --to-ca")
     if follow and is_dry_run:
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
-    cluster.follow_rotations()
+    cluster.follow_rotations(waits=follow)
     other = _options_of_other(cluster, targets, None if to_ca is None else TlsFiles(to_cert, ca=to_ca))
     bar = Bar("copying")
     with (

@@ -52,7 +52,7 @@ def log(
     if is_terminal(sys.stdout) and not as_json:
         click.secho(_HEADINGS, bold=True)
     if follow:
-        cluster.follow_rotations()
+        cluster.follow_rotations(waits=True)
     with cluster.connected() as client:
         encoded = find_name(client, prefix) if prefix else b""
         news = client.watch(encoded, with_content=False) if follow else None

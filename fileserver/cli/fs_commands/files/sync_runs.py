@@ -22,7 +22,7 @@ from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target, refuse_remote_target
 from fileserver.cli.fs_commands.instants import announce
-from fileserver.client import ClientError
+from fileserver.client import ClientError, DeniedError, NotAppliedError
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
 from fileserver.client.sync.follow import follow, plan_patiently
@@ -32,6 +32,7 @@ from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Rules, Transfer
 from fileserver.host.process.exit_status import Exit
+from fileserver.model.names import name_of
 from fileserver.platforms.console import stop_signals
 
 _STANDARD_ERROR: Final = 2
@@ -135,10 +136,20 @@ class _Download:
             finally:
                 watchdog.exit_now(message)
 
-        # A public file may be readable although it can't be listed.
-        prefix = self._transfer.prefix if cluster.user else None
+        prefix = await self._listable_prefix() if cluster.user else None
         with watchdog.watching_access(cluster.client_options(), prefix, stop):
             await follow(self._transfer, self._get, self._after_pass)
+
+    async def _listable_prefix(self) -> bytes | None:
+        """Return the prefix for the access check; None for public files that can be read but not listed."""
+        prefix = name_of(self._transfer.prefix)
+        try:
+            await self._transfer.client.list(prefix, limit=1)
+        except DeniedError:
+            return None
+        except NotAppliedError:  # The download reports the outage, and retries.
+            pass
+        return prefix
 
     async def _download_once(self) -> None:
         is_complete = await self._get.run()
@@ -216,7 +227,7 @@ class _Run:
         copy: Callable[[Transfer], Awaitable[None]],
     ) -> None:
         """Connect, copy, and end the program."""
-        cluster.follow_rotations()
+        cluster.follow_rotations(waits=self.options.follows)
         options = cluster.client_options()
 
         async def connect_and_plan(stack: AsyncExitStack) -> list[Transfer]:
