@@ -1,5 +1,6 @@
 """Settings that hold for every test."""
 
+import errno
 import faulthandler
 import fcntl
 import gc
@@ -163,6 +164,20 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     make_certificates(directory / "expired", local_cluster(nodes=1, host="127.0.0.1", port=8080), ["anna"], days=-1)
     make_certificates(directory / "other", local_cluster(nodes=1, host="127.0.0.1", port=8080), ["anna"])
     return directory
+
+
+@pytest.fixture
+def flushes_with_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let flushes reach a test's own ``os.fsync`` on macOS too, by refusing F_FULLFSYNC as a network share does."""
+    real_control = fcntl.fcntl
+
+    def control(descriptor: int, command: int, argument: int | bytes = 0) -> int | bytes:
+        if command == fcntl.F_FULLFSYNC:
+            raise OSError(errno.ENOTSUP, os.strerror(errno.ENOTSUP))
+        return real_control(descriptor, command, argument)
+
+    if sys.platform == "darwin":
+        monkeypatch.setattr(fcntl, "fcntl", control)
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ tests see ``sys.platform == "darwin"``, while libraries still see Linux, since t
 `install` runs while Python starts, so this file must import only the standard library.
 """
 
+import ctypes
 import errno
 import fcntl
 import os
@@ -39,7 +40,10 @@ _F_FULLFSYNC = 51
 _MAPPED_BYTES = 390 << 30
 """The address space that a new process uses on Apple silicon. No memory limit can be lower."""
 
+_real_access = os.access
 _real_fcntl = fcntl.fcntl
+_real_fsync = os.fsync
+_real_listen = socket.socket.listen
 _real_socketpair = socket.socketpair
 
 
@@ -52,6 +56,9 @@ def install():
     del sys.platform
     sys.__getattr__ = _find_platform
     sys.meta_path.insert(0, _WithoutTriosEpoll())
+    os.access = _access
+    ctypes.CDLL.sysctlbyname = staticmethod(_sysctlbyname)
+    socket.socket.listen = _listen
     socket.socketpair = _socketpair
     fcntl.F_FULLFSYNC = _F_FULLFSYNC
     fcntl.fcntl = _fcntl
@@ -104,9 +111,31 @@ def _refuse(number, *path):
     raise OSError(number, os.strerror(number), *path)
 
 
+def _is_missing(path):
+    return isinstance(path, str | bytes | os.PathLike) and os.fsdecode(path).startswith(_MISSING_PATHS)
+
+
+def _access(path, mode, **options):
+    return not _is_missing(path) and _real_access(path, mode, **options)
+
+
+def _sysctlbyname(name, result, *_):
+    """Describe a Mac with 16 GiB of memory, half of which is free."""
+    value = {b"hw.memsize": ctypes.c_uint64(16 << 30), b"kern.memorystatus_level": ctypes.c_uint32(50)}[name]
+    ctypes.memmove(result, bytes(value), ctypes.sizeof(value))
+    return 0
+
+
+def _listen(sock, *backlog):
+    # Unlike BSD, Linux lets a restarted server bind its port only if the old listener also had this option, which
+    # `_check_bind` may have cleared.
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    _real_listen(sock, *backlog)
+
+
 def _fcntl(file, command, *arguments):
     if command == _F_FULLFSYNC:
-        return os.fsync(file)
+        return _real_fsync(file)
     return _real_fcntl(file, command, *arguments)
 
 
@@ -122,7 +151,7 @@ def _socketpair(*arguments, **options):
 
 
 def _check_path(path, *_):
-    if isinstance(path, str | bytes | os.PathLike) and os.fsdecode(path).startswith(_MISSING_PATHS):
+    if _is_missing(path):
         _refuse(errno.ENOENT, path)
 
 

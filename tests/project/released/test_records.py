@@ -24,6 +24,7 @@ def today():
 
 
 @pytest.mark.parametrize("release", RECORDS)
+@pytest.mark.linux("fs lock, the mount and process metrics")
 def test_what_was_released_still_holds(today, release):
     broken = "\n".join(sorted(RECORDS[release] - today))
     assert not broken, f"programs or servers of {release} rely on these; see Releases in CONTRIBUTING.md:\n{broken}"

@@ -250,6 +250,7 @@ def test_rot_is_never_copied(client: Client, tmp_path: Path) -> None:
     assert (saved.fetched_bytes, check(saved.path).files) == (3, 2)
 
 
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_large_file_is_flushed_in_steps(client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     sizes = []
     monkeypatch.setattr(tree_writer, "UNFLUSHED_BYTES_MAX", 1 << 20)

@@ -158,6 +158,7 @@ def test_a_restore_says_that_it_has_ended_the_login(anna: Path, tmp_path: Path) 
         assert b"replaced root: run bin/fs login again with a token of the old cluster" in done.stderr
 
 
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_login_and_a_logout_outlast_a_power_cut(stored: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     flushed: list[set[str]] = []
 

@@ -66,6 +66,7 @@ def test_an_http_client_has_its_own_address_and_only_a_proven_user(site: tuple[S
     assert "anna" not in clients_of(site, "line"), "the gateway's own requests don't count again"
 
 
+@pytest.mark.linux("TCP_INFO")
 def test_bytes_count_in_both_directions_even_after_the_client_has_left(site: tuple[Server, dict[str, str]]) -> None:
     address = site[0].address()
 

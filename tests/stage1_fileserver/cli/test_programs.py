@@ -299,6 +299,7 @@ def test_an_unreadable_directory_is_reported_in_one_line(tmp_path: Path, monkeyp
     assert (done.exit_code, done.output) == (2, f"--dir: Path {str(tmp_path)!r} is not readable.\n")
 
 
+@pytest.mark.linux("bin/bench")
 def test_bench_reports_an_unreachable_server() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))  # and never listens

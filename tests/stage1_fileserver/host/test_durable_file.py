@@ -80,6 +80,7 @@ def test_a_missing_directory_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.EROFS, errno.ESTALE, errno.EINVAL], ids=errno.errorcode.get)
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_failed_flush_of_the_directory_is_an_error_unless_it_is_unsupported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:

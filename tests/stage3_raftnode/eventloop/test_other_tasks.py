@@ -51,6 +51,7 @@ async def test_the_descriptor_of_trios_epoll_is_found() -> None:
 
 
 @pytest.mark.parametrize(("find", "warnings"), [(trio_descriptor, 0), (lambda: None, 1)])
+@pytest.mark.linux("epoll")
 def test_a_server_warns_if_it_has_to_wait_through_trio(find, warnings, monkeypatch, caplog) -> None:
     monkeypatch.setattr(loop_module, "trio_descriptor", find)
     has_turned = trio.Event()
@@ -109,6 +110,7 @@ def test_other_tasks_run_while_the_loop_never_rests() -> None:
     os.close(writing)
 
 
+@pytest.mark.linux("epoll")
 def test_messages_cost_no_passes_of_the_scheduler() -> None:
     """Not even messages that the loop has to wait for."""
     read_in, write_in = os.pipe()

@@ -93,6 +93,7 @@ def outgoing() -> Iterator[socket.socket]:
         yield connection
 
 
+@pytest.mark.linux("/proc")
 def test_an_outgoing_connection_is_waited_for(outgoing: socket.socket) -> None:
     port = outgoing.getsockname()[1]
     closing = Timer(0.2, outgoing.close)
@@ -102,6 +103,7 @@ def test_an_outgoing_connection_is_waited_for(outgoing: socket.socket) -> None:
     closing.join()
 
 
+@pytest.mark.linux("/proc")
 def test_an_outgoing_connection_that_stays_is_explained(
     outgoing: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -131,6 +131,7 @@ def fail_fcntl(monkeypatch: pytest.MonkeyPatch, error: int) -> None:
     monkeypatch.setattr(fcntl, "fcntl", fail)
 
 
+@pytest.mark.linux("O_DIRECT")
 def test_errors_other_than_missing_support_are_raised(
     system: OsFileSystem, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -197,6 +198,7 @@ def test_short_writes_are_continued(system: OsFileSystem, path: Path, monkeypatc
     assert path.read_bytes() == content
 
 
+@pytest.mark.linux("O_DIRECT")
 def test_a_write_of_less_than_a_block_means_that_the_disk_is_full(
     system: OsFileSystem, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

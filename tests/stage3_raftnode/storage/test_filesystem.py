@@ -90,7 +90,7 @@ def test_a_system_whose_writes_cannot_flush(
         system.close(handle)
 
 
-@pytest.mark.parametrize("can_set_room_aside", [True, False])
+@pytest.mark.parametrize("can_set_room_aside", [pytest.param(True, marks=pytest.mark.linux("posix_fallocate")), False])
 def test_reserved_space_reads_as_zeros(
     system: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, can_set_room_aside: bool
 ) -> None:
@@ -146,6 +146,7 @@ def test_a_directory_is_created_with_its_parents_and_flushed(
 
 
 @pytest.mark.parametrize("call", ["open", "fsync"])
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_directory_that_cannot_be_flushed(
     system: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:

@@ -115,6 +115,7 @@ async def test_unreleased_data_opens_only_with_the_opt_in(make_cluster):
         assert client.read("a").content == b"1"
 
 
+@pytest.mark.linux("bin/bench")
 def test_a_benchmark_does_not_opt_in_for_a_directory_that_stays(tmp_path):
     measured = run_program("bench", "--nodes", "1", "--warm", "0", "--secs", "0.1", "--dir", tmp_path / "data")
     checked = run_program("fileserver", "check", tmp_path / "data" / "server-1")

@@ -276,6 +276,7 @@ def push(connection: socket.socket) -> int:
 
 
 @pytest.mark.usefixtures("running_clock")
+@pytest.mark.linux("TCP_USER_TIMEOUT")
 def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> None:
     sent: list[int] = []
 

@@ -92,6 +92,7 @@ def test_the_authority_is_replaced_in_three_steps(config):
         assert encryption.in_use["peer"] == ((config.directory / "server.pem").read_text(), "", ca.read_text())
 
 
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_failure_keeps_the_certificate_and_is_logged_once(config, caplog, monkeypatch):
     renew_if_due(config, 1, NOW - 80 * DAY)
 

@@ -87,6 +87,7 @@ def refusing(number: int) -> object:
     return refuse
 
 
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_on_a_full_disk_the_file_stays_as_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     members_file.write(tmp_path, MEMBERS)
     monkeypatch.setattr(os, "fsync", refusing(errno.ENOSPC))
@@ -94,6 +95,7 @@ def test_on_a_full_disk_the_file_stays_as_it_is(tmp_path: Path, monkeypatch: pyt
     assert json.loads((tmp_path / members_file.MEMBERS_NAME).read_text())["index"] == 12
 
 
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "fsync", refusing(errno.EIO))
     with pytest.raises(DiskFailed, match=r"members\.json: Input/output error"):

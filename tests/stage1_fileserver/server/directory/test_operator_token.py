@@ -17,6 +17,7 @@ def fill_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.fsync", fail)
 
 
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_start_replaces_the_token_unless_the_disk_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     first, second = write_operator_token(tmp_path), write_operator_token(tmp_path)
     assert first != second
@@ -25,6 +26,7 @@ def test_a_start_replaces_the_token_unless_the_disk_is_full(tmp_path: Path, monk
     assert read_operator_token(tmp_path) == second.decode()
 
 
+@pytest.mark.usefixtures("flushes_with_fsync")
 def test_a_first_start_on_a_full_disk_has_no_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fill_the_disk(monkeypatch)
     assert (write_operator_token(tmp_path), read_operator_token(tmp_path)) == (b"", None)

@@ -114,6 +114,7 @@ def test_a_signal_reaches_the_holder(tmp_path: Path) -> None:
     assert pidfile.signal_holder(path, signal.SIGTERM) is None
 
 
+@pytest.mark.linux("/proc")
 def test_a_signal_never_reaches_another_process(tmp_path: Path) -> None:
     """The file may contain the id of a killed holder until the next one has written its own."""
     path = tmp_path / "pid"
