@@ -31,7 +31,6 @@ from fileserver.model.contents import loaded_pieces
 from fileserver.model.files import File, Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
-from fileserver.platforms.held_directory import folders_below
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 from raftnode import portable
@@ -75,7 +74,7 @@ class TreeWriter:
         if self.copied and self._previous:
             self._copy_unlinked(self._previous)
         if self._flushes_each:
-            for folder in folders_below(self._top):
+            for folder, *_ in os.fwalk(dir_fd=self._top):
                 flush_directory(folder, self._top)
         else:
             flush_whole(self._top)

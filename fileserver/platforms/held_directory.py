@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import sys
-from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -39,10 +38,6 @@ if sys.platform == "win32":
                 raise OSError(errno.EINVAL, "its path contains a link")
             return located
 
-    def folders_below(descriptor: int) -> Iterator[str]:
-        """Raise OSError, since directories have no descriptors."""
-        raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
-
 else:
     _READ: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 
@@ -69,8 +64,3 @@ else:
                     folder = os.open(each, _READ, dir_fd=folder)
                     stack.callback(os.close, folder)
                 os.utime(name, (0, 0), dir_fd=folder, follow_symlinks=False)
-
-    def folders_below(descriptor: int) -> Iterator[str]:
-        """Yield the relative paths of an open directory and of all directories below it."""
-        for folder, *_ in os.fwalk(dir_fd=descriptor):
-            yield folder
