@@ -100,6 +100,9 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         steps.append(Step("mypy --strict", ["mypy"], is_in_background=True))
         for_macos = ["mypy", "--platform=darwin", "--cache-dir=.mypy_cache/darwin"]
         steps.append(Step("mypy --strict for macOS", for_macos, is_in_background=True))
+        steps.append(
+            Step("mypy --strict for Windows", ["mypy", "@tests/platforms/mypy-windows.args"], is_in_background=True)
+        )
     if "core" in wanted:
         steps.append(Step("pytest: core", pytest("--tier=core")))
     if "quick" in wanted or not wanted:
