@@ -107,8 +107,8 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
     timer = f"{_BACKUP}.timer"
     unit = f"{_BACKUP}.service"
     follower = f"{_BACKUP}-members.service"
-    retry = f"{_BACKUP}-retry.service"
-    service.check_installable(this_program("fs"), _BACKUP, timer, unit, follower, retry)
+    retries = (f"{_BACKUP}-retry.service", f"{_BACKUP}-disk.service")
+    service.check_installable(this_program("fs"), _BACKUP, timer, unit, follower, *retries)
     example = "directory, such as /backups/quintet"
     requirements.check_directory(directory, _BACKUP, example)
     if directory.exists() and not belongs_to(directory, _BACKUP):
@@ -123,7 +123,7 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
         timer: shipped(timer),
         unit: adapted(unit, _lines(_BACKUP, arguments) | lines),
         follower: adapted(follower, _lines(_BACKUP, ["follow"])),
-        retry: shipped(retry),
+        **{each: shipped(each) for each in retries},
     }
     return Job(_BACKUP, _BACKUP, units, [directory])
 

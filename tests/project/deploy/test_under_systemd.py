@@ -576,3 +576,25 @@ def test_jobs_survive_a_killed_command_and_a_reboot(make_machines: MakeMachines)
     machine.run("chmod +x /usr/local/bin/chown; quintet-fs backup --into /mnt/nas/quintet --service")
     assert machine.run("stat -c %U /mnt/nas/quintet") == "nobody"
     assert machine.run("cat /mnt/nas/quintet/latest/files/shop/paint") == "green"
+
+
+def test_a_backup_is_repeated_until_its_share_mounts(make_machines: MakeMachines) -> None:
+    (machine,) = make_machines(1)
+    retry = "quintet-backup-disk.service"
+    units = "/etc/systemd/system"
+    machine.run(f"echo '[Service]\nType=oneshot\nExecStart=test ! -e /run/unplugged' >{units}/nas.service")
+    machine.run(f"mkdir {units}/{retry}.d; echo '[Service]\nRestartSec=3' >{units}/{retry}.d/soon.conf")
+    machine.run("mkdir /nas; echo /nas /backups none bind,noauto,nofail,x-systemd.requires=nas.service >>/etc/fstab")
+    machine.run(f"systemctl daemon-reload; systemctl start backups.mount; quintet-fileserver init --service; {BACKUP}")
+    machine.run("quintet-fs --user operator write paint green; touch /run/unplugged; systemctl stop backups.mount")
+    assert "dependency" in refusal(machine, "systemctl start quintet-backup", 1)
+    until("a retry has failed too", lambda: int(show(machine, "NRestarts", retry)[0]) > 1)
+    machine.run("test -e /var/lib/quintet-backup/quintet/unfinished; rm /run/unplugged")
+    until("the backup is repeated", lambda: machine.succeeds("grep green /nas/quintet/latest/files/paint"))
+    until("the retries stop", lambda: show(machine, "SubState", retry) == ["dead"])
+
+    # A refusal needs a person, so it isn't retried.
+    machine.run("chmod 0 /nas/quintet")
+    assert not machine.succeeds("systemctl start quintet-backup")
+    until("the retry is skipped", lambda: show(machine, "Job SubState", retry) == ["", "dead"])
+    assert show(machine, "SubState", "quintet-backup") == ["failed"]
