@@ -125,6 +125,7 @@ def mount(
 
 
 async def _serve(cluster: ClusterAccess, client: ClientOptions, options: MountOptions, directory: Path) -> None:
+    from fileserver.cli.fs_commands.rotation import RotatingToken  # noqa: PLC0415 - few commands need it
     from fileserver.cli.fs_commands.watchdog import watching_access  # noqa: PLC0415 - few commands need it
     from fileserver.mount.fuse.serving import Mount  # noqa: PLC0415 - the help needn't wait for this
 
@@ -136,9 +137,16 @@ async def _serve(cluster: ClusterAccess, client: ClientOptions, options: MountOp
     following = asyncio.create_task(cluster.follow_members(session))
     try:
         served = Mount(session, options, directory)
+
+        def stop() -> None:
+            # A supervisor would kill the mount during the full wait, before it has named the files with lost writes.
+            if isinstance(client.auth, RotatingToken):
+                client.auth.limit_wait(cluster.timeout_seconds)
+            served.end()
+
         hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]  # nohup ignores it.
         for number in (signal.SIGINT, signal.SIGTERM, *hangup):
-            asyncio.get_running_loop().add_signal_handler(number, served.end)
+            asyncio.get_running_loop().add_signal_handler(number, stop)
         line = f"mounted {os.fsdecode(options.folder) or 'all files'} on {directory}"
         loop = asyncio.get_running_loop()
         prefix = name_of(options.folder)

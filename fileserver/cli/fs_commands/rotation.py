@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable
@@ -33,6 +34,7 @@ class RotatingToken(RenewableAuth):
         self._has_worked = False
         self._refused_since: float | None = None
         self._is_waiting = False
+        self._deadline = math.inf
         self._mutex: Final = threading.Lock()
 
     def __call__(self, server: Address) -> tuple[str, str]:
@@ -53,6 +55,10 @@ class RotatingToken(RenewableAuth):
             elif self._refused_since is None:
                 self._refused_since = time.monotonic()
 
+    def limit_wait(self, seconds: float) -> None:
+        """Stop waiting for a new token this long from now, even if the grace period isn't over."""
+        self._deadline = min(self._deadline, time.monotonic() + seconds)
+
     def renew(self) -> bool:
         """Reread the token, and return whether another attempt may succeed."""
         with self._mutex:
@@ -70,7 +76,7 @@ class RotatingToken(RenewableAuth):
                 self._is_waiting = True
                 waiting = f"waiting up to {GRACE_SECONDS:g} s for a new one in {self._source}"
                 warn(f"the cluster refuses the token of {self._user}: {waiting}")
-            return time.monotonic() < self._refused_since + GRACE_SECONDS
+            return time.monotonic() < min(self._refused_since + GRACE_SECONDS, self._deadline)
 
 
 def token_in(file: str) -> str | None:

@@ -106,6 +106,21 @@ def test_unsaved_writes_and_locks_survive_a_late_token(site: Site, make_mount: M
     assert mount.exit_status() == 0
 
 
+def test_a_signal_shortens_the_wait_for_a_token(site: Site, make_mount: MakeMount) -> None:
+    mount = make_mount("shop/", servers=site.servers, options=site.options).ready()
+    file = (mount.path / "draft").open("wb", 0)
+    try:
+        file.write(b"saved in time, perhaps")
+        site.admin.users.new_token("anna")
+        file.write(b"unsaved")
+        mount.process.terminate()
+        assert mount.process.wait(60) == 5
+        assert "draft" in mount.errors()
+    finally:
+        with suppress(OSError):
+            file.close()
+
+
 @pytest.mark.parametrize("lost", ["token", "permission"])
 def test_jobs_follow_a_rotation_and_exit_when_locked_out(
     site: Site, make_mount: MakeMount, tmp_path: Path, lost: str
