@@ -35,8 +35,8 @@ services:
     read_only: true
     restart: unless-stopped
     stop_grace_period: 90s
-    healthcheck:
-      test: [CMD-SHELL, mountpoint -q /mnt/volume/data && timeout 10 stat -f /mnt/volume/data] # stat asks the cluster.
+    healthcheck: # stat asks the cluster. It can't be killed while it waits, so it runs in the background.
+      test: [CMD-SHELL, "(stat -f -c %T /mnt/volume/data 2>&1 &) | timeout 8 grep ^fuse"]
       interval: 10s
       start_period: 60s
 

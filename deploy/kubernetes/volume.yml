@@ -45,8 +45,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 60
-          readinessProbe: # stat asks the cluster.
-            exec: {command: [sh, -c, mountpoint -q /mnt/volume/data && stat -f /mnt/volume/data]}
+          readinessProbe: # stat asks the cluster. It can't be killed while it waits, so it runs in the background.
+            exec: {command: [sh, -c, "(stat -f -c %T /mnt/volume/data 2>&1 &) | timeout 8 grep ^fuse"]}
             periodSeconds: 5
             timeoutSeconds: 10
           resources:

@@ -172,19 +172,21 @@ class TestWithUsers:
 
         # The pod is unready while its token is revoked, and recovers once the Secret holds a valid one.
         until("the pod is ready", is_ready)
+        sidecar = machine.run(container_of(pod(), "mount"))
         machine.run(f"{FS} users token shop")
         until("the pod is unready", lambda: not is_ready())
         last = max(orders(log()), default=last)
         machine.run(guide("kubectl patch secret"))
         until("the application goes on", lambda: max(orders(log()), default=0) > last + 1)
         until("the pod is ready", is_ready)
+        assert machine.run(container_of(pod(), "mount")) == sidecar
 
         # While the sidecar can't mount, the directory underneath stays closed and empty.
         last = orders(log())[-1]
         machine.run(f"{FS} users change shop --read other/; kill -9 $({process_of(pod(), 'mount')})")
         current_uid = machine.run(f"kubectl get pod {pod()} -o jsonpath={{.metadata.uid}}")
         underneath = f"/var/lib/kubelet/pods/{current_uid}/volumes/kubernetes.io~empty-dir/volume/data"
-        # The pod's status may still describe an earlier sidecar, so it doesn't show that the next one has started.
+        # Only the next sidecar removes the dead mount, and the kubelet may back off before it starts one.
         listing = f"{ON_THE_NODE} find {underneath} -printf '%m %f,'"
         until("the dead mount is removed", lambda: machine.succeeds(listing))
         until("the sidecar fails", lambda: "needs a permission" in machine.run(f"kubectl describe pod {pod()}"))
