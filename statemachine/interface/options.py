@@ -22,7 +22,9 @@ class Options:
     inflight_chunks_max: int = 8
     """Chunks of a snapshot sent to one follower and not yet acknowledged."""
     majority_first: bool = True
-    """Serve only the followers at once that a majority needs, and the others with the next heartbeat."""
+    """While busy, serve only the followers at once that a majority needs, and the others with the next heartbeat."""
+    busy_round_us: int = 2_000
+    """A leader is busy while its rounds of reads and writes are less than this far apart on average."""
     withheld_bytes_max: int = 64 << 10
     """With this many bytes of entries withheld, all followers are served. They have to be in memory still."""
     may_found: bool = True

@@ -1,29 +1,56 @@
-"""A leader sends entries at once only to the followers that a majority needs, as long as that is enough."""
+"""A busy leader sends entries at once only to the followers that a majority needs, as long as that is enough."""
 
 from __future__ import annotations
 
 import pytest
 
+from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import PeerDisconnected, PeerWatching, ReadBarrier, Submit, Timeout
 from statemachine.interface.messages import AppendEntries, Committed, ReadIndex
 from statemachine.interface.options import Options
 from tests.stage2_statemachine.states import FIVE, MS, accept, follower, leader, receive, save_all, saved, sent, step
 
+READ = ReadBarrier(1)
+WRITE = Submit((bytes(300),))
+
 
 @pytest.fixture
 def raft():
-    """A leader of five that has sent its first heartbeat, and whose log agrees with all others."""
-    raft = leader(term=1, configuration=FIVE, options=Options(heartbeat_us=100 * MS))
-    accept(raft, 2, 3, 4, 5)
+    return busy_leader()
+
+
+def idle_leader(configuration=FIVE, **options):
+    """Return a leader whose log agrees with all others."""
+    raft = leader(term=1, configuration=configuration, options=Options(heartbeat_us=100 * MS, **options))
+    accept(raft, *raft.progress)
     save_all(raft)
-    heartbeat(raft)
     return raft
 
 
-def heartbeat(raft):
-    ready = step(raft, Timeout(), raft.deadline_us - raft.now_us)
-    accept(raft, 2, 3, 4, 5, index=raft.commit_index)
-    return ready
+def busy_leader(configuration=FIVE, **options):
+    """Return a leader that is busy, and whose next heartbeat comes before its next review."""
+    raft = idle_leader(configuration, **options)
+    load(raft, READ, interval_us=MS // 2, rounds=199)
+    return raft
+
+
+def load(raft, event, *, interval_us, rounds, frozen=()):
+    """Repeat a request, which followers answer at once. Return those that were contacted for the last one."""
+    for _ in range(rounds):
+        accept(raft, *contacted(step(raft, Timeout(), interval_us)).difference(frozen))
+        ready = step(raft, event)
+        saved(raft, ready)
+        accept(raft, *contacted(ready).difference(frozen))
+        raft.ready()
+    return contacted(ready)
+
+
+def timeout(raft):
+    return step(raft, Timeout(), raft.deadline_us - raft.now_us)
+
+
+def contacted(ready):
+    return {to for to, _ in sent(ready)}
 
 
 def served(ready):
@@ -41,7 +68,7 @@ def test_two_of_four_followers_get_entries_at_once_and_the_others_with_the_next_
     assert len(first) == 2
     accept(raft, *first)
     assert raft.commit_index == raft.log.last_index
-    assert served(heartbeat(raft)) == {2, 3, 4, 5} - first
+    assert served(timeout(raft)) == {2, 3, 4, 5} - first
 
 
 def test_followers_that_wait_for_an_outcome_or_a_read_get_entries_at_once(raft):
@@ -78,11 +105,62 @@ def test_all_get_large_entries_at_once(raft):
     assert served(ready) == {2, 3, 4, 5}
 
 
-def test_all_get_entries_at_once_while_changes_are_not_committed_in_time(raft):
-    submit(raft)
-    heartbeat(raft)
-    heartbeat(raft)
-    assert submit(raft) == {2, 3, 4, 5}
+@pytest.mark.parametrize("event", [READ, WRITE])
+def test_all_are_served_under_moderate_load_and_in_short_bursts(event):
+    raft = idle_leader()
+    assert load(raft, event, interval_us=3 * MS, rounds=200) == {2, 3, 4, 5}
+    assert load(raft, event, interval_us=MS, rounds=20) == {2, 3, 4, 5}
+
+
+def test_few_large_batches_make_a_leader_busy():
+    raft = idle_leader(withheld_bytes_max=1 << 20)
+    assert load(raft, Submit((bytes(16_000),)), interval_us=5 * MS, rounds=15) == {2, 3}
+
+
+def test_all_are_served_soon_after_the_load_falls(raft):
+    assert load(raft, READ, interval_us=100, rounds=500) == {2, 3}
+    assert load(raft, READ, interval_us=20 * MS, rounds=5) == {2, 3, 4, 5}
+
+
+@pytest.mark.parametrize("event", [READ, WRITE])
+def test_a_request_that_waits_for_a_frozen_follower_goes_to_the_others_within_two_reviews(raft, event):
+    timeout(raft)
+    accept(raft, 2, 3, 4, 5)
+    begun_us = raft.now_us
+    assert load(raft, event, interval_us=0, rounds=1, frozen={2}) == {2, 3}
+    timeout(raft)
+    assert contacted(timeout(raft)) >= {4, 5}
+    assert raft.now_us - begun_us <= 20 * MS
+
+
+@pytest.mark.parametrize("event", [READ, WRITE])
+def test_a_frozen_follower_is_replaced(raft, event):
+    assert load(raft, event, interval_us=MS // 2, rounds=150, frozen={2}) == {3, 4}
+
+
+def test_a_busy_leader_serves_all_followers_if_they_are_far_away():
+    raft = idle_leader()
+    counts = []
+    for _ in range(200):
+        step(raft, Timeout(), MS)
+        counts.append(len(submit(raft)))
+        accept(raft, 2, 3, 4, 5, index=max(raft.log.last_index - 30, 1))
+    assert set(counts[100:]) == {4}
+
+
+def test_a_deferred_follower_that_completes_a_majority_replaces_a_slower_one(raft):
+    submit(raft, 5)
+    accept(raft, 3, 5)
+    assert submit(raft) == {3, 5}
+
+
+def test_a_learner_does_not_take_the_place_of_a_voter():
+    assert submit(busy_leader(Configuration(voters=(1, 3, 4), learners=(2,)))) == {3}
+
+
+def test_losing_a_deferred_follower_changes_nothing(raft):
+    step(raft, PeerDisconnected(5))
+    assert submit(raft) == {2, 3}
 
 
 def test_all_get_entries_at_once_when_a_connection_breaks(raft):
@@ -105,16 +183,12 @@ def test_a_follower_that_waits_for_an_outcome_is_not_asked_to_confirm_reads(raft
 
 def test_a_follower_far_behind_gets_everything_that_was_due_with_a_heartbeat():
     """Its window holds one of the three entries, and each acknowledgement brings the next one."""
-    options = Options(heartbeat_us=100 * MS, append_bytes_max=1, inflight_messages_max=1)
-    raft = leader(term=1, configuration=FIVE, options=options)
-    accept(raft, 2, 3, 4, 5)
-    save_all(raft)
-    heartbeat(raft)
+    raft = busy_leader(append_bytes_max=1, inflight_messages_max=1)
     for _ in range(3):
         first = submit(raft)
         accept(raft, *first)
     late = min({2, 3, 4, 5} - first)
-    ready = step(raft, Timeout(), raft.deadline_us - raft.now_us)
+    ready = timeout(raft)
     for index in range(raft.log.last_index - 2, raft.log.last_index + 1):
         assert late in served(ready)
         accept(raft, late, index=index)

@@ -24,6 +24,7 @@ SEEDS = 75
 STEPS = 60
 OPTIONS = Options(
     heartbeat_us=75 * MS,
+    busy_round_us=100 * MS,
     append_bytes_max=64,
     inflight_bytes_max=256,
     inflight_messages_max=4,

@@ -74,10 +74,14 @@ class Leadership(RoleState):
 
     @property
     def deadline_us(self) -> int:
-        """When the next heartbeat is due, or a transfer has taken too long."""
+        """When the next heartbeat or review is due, or a transfer has taken too long."""
+        deadline_us = self._heartbeat_deadline_us
+        review_at_us = self.replication.majority_first.review_at_us
+        if review_at_us is not None and review_at_us < deadline_us:
+            deadline_us = review_at_us
         if self.transfer_target is None:
-            return self._heartbeat_deadline_us
-        return min(self._heartbeat_deadline_us, self._transfer_deadline_us)
+            return deadline_us
+        return min(deadline_us, self._transfer_deadline_us)
 
     def timeout(self) -> None:
         """Send heartbeats, or step down.
@@ -88,6 +92,9 @@ class Leadership(RoleState):
         raft = self.raft
         if self.transfer_target is not None and raft.now_us >= self._transfer_deadline_us:
             self.transfer_target = None
+        review_at_us = self.replication.majority_first.review_at_us
+        if review_at_us is not None and raft.now_us >= review_at_us:
+            self.replication.review_deferred()
         if raft.now_us < self._heartbeat_deadline_us:
             return
         if not raft.configuration.is_quorum({raft.server_id, *self.replication.answering()}):
@@ -98,7 +105,6 @@ class Leadership(RoleState):
         self._go_on_with_change()
         self._dismiss_removed()
         self._check_disk()
-        self.replication.choose_prompt()
         self.replication.begin_round(heartbeat=True)
         self._hand_over_if_caught_up()
 
@@ -234,9 +240,7 @@ class Leadership(RoleState):
         self._reads.add(sender, message.barrier, self.replication.round_number + 1)
 
     def _confirm_reads(self) -> None:
-        rounds = {server: progress.acknowledged_round for server, progress in self.replication.progress.items()}
-        rounds[self.raft.server_id] = self.replication.round_number
-        self._reads.confirm(self.raft.configuration.quorum_value(rounds))
+        self._reads.confirm(self.replication.answered_round())
 
     def snapshot_replaced(self, server: ServerId) -> None:
         """Send a follower the newest snapshot instead."""

@@ -8,10 +8,9 @@ How a follower is served depends on its :class:`~statemachine.roles.leader.progr
 * Then entries are pipelined within a window. Entries that are only on disk are read back first.
 * If the log no longer reaches back far enough, a snapshot is sent, in chunks that are pipelined as well.
 
-While a majority commits changes in time, the other followers get entries only with the next heartbeat, or in
-bulk, unless they wait for something. A leader with four followers so sends and receives half as many messages. A
-follower that is watching waits for everything: it gets each entry and each new commit index at once. Only the
-followers of that majority are asked to confirm reads.
+A busy leader defers the followers that a majority doesn't need (:mod:`~statemachine.roles.leader.majority_first`).
+They aren't asked to confirm reads, and get entries with the next heartbeat or in bulk, unless they wait for something.
+A follower that is watching waits for everything: it gets each entry and each new commit index at once.
 
 Heartbeats are sent on time whatever else is sent, because entries may take long to arrive. They claim only what the
 follower has acknowledged, so they may overtake entries without being refused. For the same reason a missing answer is
@@ -31,6 +30,7 @@ from statemachine.interface.messages import (
     ServerId,
 )
 from statemachine.interface.ready import ChunkToSend, EntriesToRead
+from statemachine.roles.leader.majority_first import MajorityFirst
 from statemachine.roles.leader.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from statemachine.state.core import Core
 from statemachine.state.disk import SnapshotMeta
@@ -57,12 +57,11 @@ class Replication:
         """Whether :meth:`send` may have something to send."""
         self._contact_due = False
         self._heartbeat_due = False
-        self._prompt = frozenset(self.progress)
-        """The followers that are served at once."""
+        self.majority_first = MajorityFirst(raft, self.progress)
         self._withheld_bytes = 0
         """The size of the entries since all followers were last served."""
         self._heartbeat_index = raft.log.last_index
-        """The log's end at the last heartbeat. If it isn't committed by the next, all followers are served at once."""
+        """The log's end at the last heartbeat."""
         self._built: dict[tuple[int, bool], AppendEntries] = {}
         """Messages built by one call of :meth:`send`. Followers at one index share them, so they are encoded once."""
         self._committed = Committed(raft.current_term, 0)
@@ -74,7 +73,11 @@ class Replication:
         """Contact every follower; with a heartbeat even if it is sent entries."""
         self.round_number += 1
         self._contact_due = self.is_due = True
-        self._heartbeat_due = self._heartbeat_due or heartbeat
+        if heartbeat:
+            self._heartbeat_due = True
+            self._heartbeat_index = self._raft.log.last_index
+        else:
+            self.majority_first.add_load(size_bytes=0)
 
     def send(self) -> None:
         """Send each follower all that it needs and can take now."""
@@ -89,12 +92,13 @@ class Replication:
         if serves_all:
             self._withheld_bytes = 0
         for server, progress in self.progress.items():
+            is_deferred = server in self.majority_first.deferred
             if serves_all:
                 progress.entries_wanted = raft.log.last_index
-            elif server not in self._prompt and progress.can_wait and server not in raft.watching:
+            elif is_deferred and progress.can_wait and server not in raft.watching:
                 continue
             has_entries = self._send_entries(server, progress)
-            needs_contact = contact and not has_entries and server in self._prompt
+            needs_contact = contact and not has_entries and not is_deferred
             if heartbeat or needs_contact:
                 # Below the log's beginning nothing can be claimed. The follower answers all the same.
                 acknowledged = max(progress.match_index, raft.log.base_index)
@@ -325,13 +329,12 @@ class Replication:
         """Begin with new members. Those that were removed are served until :meth:`forget`."""
         for server in sorted(self._raft.configuration.members - self.progress.keys() - {self._raft.server_id}):
             self.progress[server] = Progress(self._raft.log.last_index + 1, last_contact_us=self._raft.now_us)
-        self._prompt = frozenset(self.progress)
+        self._serve_everyone()
         self.is_due = True
 
     def forget(self, server: ServerId) -> None:
         """Stop to serve a server that was removed."""
         del self.progress[server]
-        self._prompt -= {server}
         self._raft.choose_peers()
 
     def is_close(self, server: ServerId) -> bool:
@@ -345,30 +348,31 @@ class Replication:
 
     # Time and connections
 
-    def choose_prompt(self) -> None:
-        """Decide whom to serve at once until the next heartbeat: everyone if changes aren't committed in time."""
-        raft = self._raft
-        heartbeat_index = self._heartbeat_index
-        self._heartbeat_index = raft.log.last_index
-        if not raft.options.majority_first:
-            return
-        if raft.commit_index < heartbeat_index or raft.configuration.outgoing:
-            self._prompt = frozenset(self.progress)
-        elif len(self._prompt) == len(self.progress):
-            self._prefer_furthest()
+    def review_deferred(self) -> None:
+        """Decide whom to serve at once until the next review."""
+        if not self.majority_first.review(self.round_number, self.answered_round()):
+            self._serve_everyone()
+        elif not self.majority_first.deferred:
+            self.majority_first.prefer_fastest()
 
-    def _prefer_furthest(self) -> None:
-        voters = self._raft.configuration.voters
-        furthest = sorted(voters & self.progress.keys(), key=lambda server: -self.progress[server].match_index)
-        self._prompt = frozenset(furthest[: len(voters) // 2])
+    def _serve_everyone(self) -> None:
+        """Send the deferred followers the entries and the round that they have missed."""
+        if self.majority_first.deferred:
+            self.majority_first.deferred = frozenset()
+            self.is_due = self._contact_due = True
 
     def disconnected(self, server: ServerId) -> None:
         """Serve everyone at once if a majority may depend on it."""
         if server in self.progress:
             self.progress[server].is_connected = False
-        if server in self._prompt and len(self._prompt) < len(self.progress):
-            self._prompt = frozenset(self.progress)
-            self.is_due = self._contact_due = True
+            if server not in self.majority_first.deferred:
+                self._serve_everyone()
+
+    def answered_round(self) -> int:
+        """Return the latest round that a majority has answered."""
+        rounds = {server: progress.acknowledged_round for server, progress in self.progress.items()}
+        rounds[self._raft.server_id] = self.round_number
+        return self._raft.configuration.quorum_value(rounds)
 
     def answering(self) -> list[ServerId]:
         """Return the servers that have answered within an election timeout."""
@@ -409,6 +413,7 @@ class Replication:
     def appended(self, size_bytes: int) -> None:
         """Note that the leader's log has grown."""
         self._withheld_bytes += size_bytes
+        self.majority_first.add_load(size_bytes)
         self.is_due = True
 
     def await_commit(self, servers: frozenset[ServerId]) -> None:
@@ -425,8 +430,8 @@ class Replication:
 
     def committed(self, by: ServerId) -> None:
         """Note that a server's save has raised the commit index. Serve that server at once, instead of a slower one."""
-        if by not in self._prompt and by != self._raft.server_id:
-            self._prefer_furthest()
+        if by in self.majority_first.deferred:
+            self.majority_first.prefer_fastest()
             self.is_due = True
         if self._raft.watching:
             self.is_due = True
