@@ -146,4 +146,11 @@ LEVEL_2_KEPT = {
     "statemachine/__init__.py": (),
 }
 """How the statements begin that level 2 keeps of a module, because the file server or the simulator imports them."""
-LEVEL_2_REMOVED = (FOLLOWER, LEADER, REPLICATION, "statemachine/roles/leader/own_disk.py")
+LEVEL_2_REMOVED = (
+    FOLLOWER,
+    LEADER,
+    REPLICATION,
+    "statemachine/roles/leader/follower_reads.py",
+    "statemachine/roles/leader/majority_first.py",
+    "statemachine/roles/leader/own_disk.py",
+)

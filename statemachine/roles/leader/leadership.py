@@ -8,10 +8,12 @@ from statemachine.interface.messages import (
     AppendEntriesResult,
     InstallSnapshotResult,
     ReadIndex,
+    ReadIndexResult,
     Removed,
     ServerId,
     TimeoutNow,
 )
+from statemachine.roles.leader.follower_reads import is_confirmed_by_question
 from statemachine.roles.leader.membership import Membership
 from statemachine.roles.leader.own_disk import OwnDisk
 from statemachine.roles.leader.progress import Progress
@@ -236,8 +238,12 @@ class Leadership(RoleState):
 
     def read_index(self, sender: ServerId, message: ReadIndex) -> None:
         """Begin a follower's read. It has to have all that is committed now."""
+        raft = self.raft
         self.replication.await_entries(sender)
-        self._reads.add(sender, message.barrier, self.replication.round_number + 1)
+        if is_confirmed_by_question(raft, sender):
+            raft.answer(sender, ReadIndexResult(raft.current_term, message.barrier, raft.commit_index))
+        else:
+            self._reads.add(sender, message.barrier, self.replication.round_number + 1)
 
     def _confirm_reads(self) -> None:
         self._reads.confirm(self.replication.answered_round())
