@@ -7,7 +7,7 @@ import errno
 import os
 import sys
 
-if sys.platform == "linux":
+if sys.platform != "win32":
     import resource
 
 
@@ -33,18 +33,32 @@ def limit_memory(process_id: int, size_bytes: int) -> None:
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
 
-def memory_from_sysctl() -> tuple[int, int] | None:
+def memory_of_mac() -> tuple[int, int] | None:
     """Return the free and the total bytes of a Mac's memory; None on other systems. Raises OSError.
 
     The free share is what ``memory_pressure`` prints. The number of unused pages would be misleading, because macOS
     fills nearly all of them with caches.
     """
     if sys.platform == "darwin":
-        total_bytes = _sysctl("hw.memsize", ctypes.c_uint64())
-        free_percent = _sysctl("kern.memorystatus_level", ctypes.c_uint32())
+        try:
+            total_bytes = _sysctl("hw.memsize", ctypes.c_uint64())
+            free_percent = _sysctl("kern.memorystatus_level", ctypes.c_uint32())
+        except OSError:
+            # The level is undocumented, and a sandbox may hide it. Portable calls don't reveal what other processes
+            # use, but they still keep this one from outgrowing the machine.
+            total_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+            return max(total_bytes - peak_resident_bytes(), 0), total_bytes
         return total_bytes * free_percent // 100, total_bytes
     else:
         return None
+
+
+if sys.platform != "win32":
+
+    def peak_resident_bytes() -> int:
+        """Return the most memory that this process has used."""
+        unit_bytes = 1 if os.uname().sysname == "Darwin" else 1024
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit_bytes
 
 
 def _sysctl(name: str, result: ctypes.c_uint32 | ctypes.c_uint64) -> int:

@@ -22,6 +22,7 @@ with testing.cluster() as cluster, Client(cluster.servers) as client:
         time.sleep(5)  # No event shows that the server has checked the reader's progress.
         assert client.read("a").content == bytes(900_000)
     assert "Traceback" not in cluster.log(), cluster.log()
+    assert "not watching how much memory" not in cluster.log(), cluster.log()
 """
 CLUSTER_TESTS = (
     "operations/test_start_cluster.py::test_a_signal_stops_every_server_and_the_next_start_has_the_data",

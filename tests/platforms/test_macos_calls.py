@@ -21,6 +21,7 @@ from fileserver.host.process.free_memory import FreeMemory, Memory
 from fileserver.platforms import inspection, machine, server_sockets, support
 from fileserver.server.directory import pidfile
 from fileserver.server.frontends.limits import raise_open_files_limit
+from fileserver.server.resources.memory_watch import MemoryWatch
 from raftnode import portable
 from tests.course import isolation
 
@@ -84,6 +85,18 @@ def test_free_memory_comes_from_sysctl(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(ctypes.CDLL, "sysctlbyname", sysctlbyname, raising=False)
     assert FreeMemory().read() == Memory(4 << 30, 16 << 30)
+
+
+@pytest.mark.parametrize("sysctlbyname", [None, staticmethod(lambda *_: -1)], ids=["missing", "refused"])
+def test_the_memory_guard_works_without_sysctl(sysctlbyname: object, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ctypes.CDLL, "sysctlbyname", sysctlbyname, raising=False)
+    memory = FreeMemory().read()
+    assert 0 < memory.free_bytes < memory.total_bytes - (10 << 20)
+
+    monkeypatch.setattr(resource, "getrusage", lambda _: SimpleNamespace(ru_maxrss=memory.total_bytes))
+    watch = MemoryWatch()
+    watch.update(FreeMemory().read(), files_bytes=memory.total_bytes)
+    assert watch.refusal is not None
 
 
 @needs_ps

@@ -28,7 +28,7 @@ from typing import Final
 import attrs
 
 from fileserver.host.process import heap
-from fileserver.platforms.machine import memory_from_sysctl
+from fileserver.platforms.machine import memory_of_mac
 
 _CACHES: Final = ("active_file", "inactive_file", "slab_reclaimable")
 """The names of caches in memory.stat. Version 1 also has sums for nested groups, prefixed with "total_"."""
@@ -106,7 +106,7 @@ class FreeMemory:
     def _of_mac(self) -> Memory | None:
         if self._root != Path("/"):
             return None
-        numbers = memory_from_sysctl()
+        numbers = memory_of_mac()
         return None if numbers is None else Memory(*numbers)
 
     def _of_machine(self) -> Memory:
