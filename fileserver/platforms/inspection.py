@@ -1,4 +1,4 @@
-"""Inspect and watch the processes of servers: through /proc on Linux, and through ``ps`` on macOS."""
+"""Inspect and watch the processes of servers: through /proc on Linux, and through ``ps`` and ``lsof`` on macOS."""
 
 from __future__ import annotations
 
@@ -34,18 +34,22 @@ def resident_bytes(process_id: int) -> int:
         return int(_ask_ps(process_id, "rss") or 0) * 1024
 
 
-def has_open(process_id: int, path: Path) -> bool | None:
+def has_open(process_id: int, path: Path, *, is_thorough: bool) -> bool | None:
     """Return whether a process has a file open; None if it runs, but the system doesn't list its files.
+
+    On macOS, listing them is slow, so only a thorough check tries it.
 
     Raises:
         OSError: the process is gone, or belongs to another user.
     """
     if sys.platform == "linux":
         return any(path.samefile(each) for each in Path(f"/proc/{process_id}/fd").iterdir())
-    elif is_running(process_id):
-        return None
-    else:
+    elif not is_running(process_id):
         return False
+    elif is_thorough:
+        return _ask_lsof(process_id, path)
+    else:
+        return None
 
 
 def open_exit_descriptor(process_id: int) -> int:
@@ -67,3 +71,20 @@ def _ask_ps(process_id: int, column: str) -> str:
         return ""
     command = ["/bin/ps", "-o", f"{column}=", "-p", str(process_id)]
     return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False).stdout.strip()
+
+
+def _ask_lsof(process_id: int, path: Path) -> bool | None:
+    """Return whether a process has a file open; None if ``lsof`` is missing or can't inspect the process."""
+    import subprocess  # noqa: PLC0415 - it would slow down the start of bin/fs
+
+    # Compare inode numbers, because a file can have several paths: /tmp is /private/tmp.
+    command = ["lsof", "-n", "-P", "-Fi", "-p", str(process_id)]
+    environment = {"PATH": "/usr/sbin:/usr/bin"}
+    try:
+        done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    except OSError:
+        return None
+    inodes = {line.removeprefix(b"i") for line in done.stdout.splitlines() if line.startswith(b"i")}
+    if not inodes:
+        return None
+    return b"%d" % path.stat().st_ino in inodes

@@ -5,6 +5,7 @@ import errno
 import fcntl
 import os
 import resource
+import shutil
 import signal
 import socket
 import subprocess
@@ -122,6 +123,17 @@ def test_a_reused_process_id_is_not_mistaken_for_a_server(tmp_path: Path) -> Non
     assert pidfile.holder(path) is None
     with pidfile.held(path):
         assert pidfile.holder(path) == os.getpid()
+
+
+@needs_ps
+@pytest.mark.skipif(shutil.which("lsof") is None, reason="lsof isn't installed")
+def test_a_reused_process_id_gets_no_signal_while_a_server_starts(tmp_path: Path) -> None:
+    path = tmp_path / "pid"
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as stranger, pidfile.held(path):
+        assert pidfile.signal_holder(path, 0) == os.getpid()
+        path.write_text(f"{stranger.pid}\n")
+        assert pidfile.signal_holder(path, signal.SIGKILL) is None
+    assert stranger.returncode == 0
 
 
 def test_no_port_is_reserved_twice() -> None:

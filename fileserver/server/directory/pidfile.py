@@ -86,17 +86,18 @@ def version(path: Path) -> tuple[int, int] | None:
     return (status.st_ino, status.st_mtime_ns) if status.st_size else None
 
 
-def holder(path: Path) -> int | None:
+def holder(path: Path, *, is_thorough: bool = False) -> int | None:
     """Return the id of the process that holds the file; None if there is none, or it hasn't written its id.
 
-    On Linux this never locks the file. Elsewhere it tests the lock, but only if a process with that id runs.
+    On Linux this never locks the file. Elsewhere it tests the lock, but only if a process with that id runs. A
+    starting server takes the lock a moment before it erases the old id, which only a thorough check notices there.
 
     Raises:
         OSError: the process belongs to another user.
     """
     with suppress(FileNotFoundError, ProcessLookupError):
         text = path.read_text(encoding="ascii", errors="replace").strip()
-        if text.isdigit() and _has_open(int(text), path):
+        if text.isdigit() and _has_open(int(text), path, is_thorough=is_thorough):
             return int(text)
     return None
 
@@ -111,17 +112,16 @@ def signal_holder(path: Path, number: int) -> int | None:
         OSError: the holder belongs to another user.
     """
     with suppress(ProcessLookupError):
-        if is_held(path) and (process_id := holder(path)) is not None:
+        if is_held(path) and (process_id := holder(path, is_thorough=True)) is not None:
             os.kill(process_id, number)
             return process_id
     return None
 
 
-def _has_open(process_id: int, path: Path) -> bool:
+def _has_open(process_id: int, path: Path, *, is_thorough: bool) -> bool:
     """Whether the process has the file open. An id left by a killed server may belong to another program by now."""
-    has_open = inspection.has_open(process_id, path)
+    has_open = inspection.has_open(process_id, path, is_thorough=is_thorough)
     if has_open is None:
-        # A server erases the old id as soon as it has the lock, so the id in a locked file is that of its holder.
         return is_held(path)
     return has_open
 
