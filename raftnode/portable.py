@@ -7,15 +7,25 @@ from __future__ import annotations
 
 import errno
 import os
+import select
+import socket
 import sys
+import time
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, Protocol
 
 if sys.platform != "win32":
     import fcntl
+    import termios
+
+    _CLOCK_WITH_SLEEP: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 LISTENERS_CAN_OVERLAP: Final = sys.platform == "darwin"
 """Whether SO_REUSEADDR lets a socket bind 127.0.0.1 while another listens on the same port of all interfaces."""
+SIGNALS_INTERRUPT_WAITS: Final = sys.platform != "win32"
+"""On Windows, Python notices Ctrl+C only after a wait for a socket or a lock has ended."""
+_SO_NWRITE: Final = 0x1024  # from Apple's sys/socket.h
 _SET_FLAGS: Final = 0x40086602  # FS_IOC_SETFLAGS in linux/fs.h
 _NO_COPY_ON_WRITE: Final = 0x00800000  # FS_NOCOW_FL
 _NO_FULL_FLUSH: Final = frozenset((errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL))
@@ -67,3 +77,46 @@ def overwrite_in_place(descriptor: int) -> None:
     if sys.platform == "linux":
         with suppress(OSError):
             fcntl.ioctl(descriptor, _SET_FLAGS, _NO_COPY_ON_WRITE.to_bytes(4, sys.byteorder))
+
+
+def monotonic_with_sleep() -> float:
+    """Return the seconds of a monotonic clock that keeps counting while the machine sleeps."""
+    if sys.platform == "win32":
+        return time.monotonic()
+    else:
+        return time.clock_gettime(_CLOCK_WITH_SLEEP)
+
+
+class _Socket(Protocol):
+    def fileno(self) -> int: ...
+    def getsockopt(self, level: int, option: int, size_bytes: int, /) -> bytes: ...
+
+
+def queued_bytes(connection: _Socket) -> int:
+    """Return how much output the peer hasn't acknowledged; 0 if that is unknown, or the socket is closed."""
+    count = b""
+    with suppress(OSError, ValueError):
+        if sys.platform == "linux":
+            count = fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4))
+        elif sys.platform == "darwin":
+            count = connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE, 4)
+    return int.from_bytes(count, sys.byteorder)
+
+
+def input_poller(connection: socket.socket) -> Callable[[int], object] | None:
+    """Return a ``poll`` function whose result is true if a socket is readable; None on Windows and under Eventlet."""
+    if sys.platform != "win32" and hasattr(select, "poll"):
+        poller = select.poll()
+        poller.register(connection, select.POLLIN)
+        return poller.poll
+    return None
+
+
+def socket_error(number: int) -> OSError:
+    """Return the exception for a value of SO_ERROR."""
+    if sys.platform == "win32":
+        import ctypes  # noqa: PLC0415 - strerror doesn't know Winsock's numbers
+
+        return ctypes.WinError(number)
+    else:
+        return OSError(number, os.strerror(number))

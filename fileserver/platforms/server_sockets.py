@@ -8,17 +8,11 @@ import sys
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Final
 
-if sys.platform == "linux":
-    import fcntl
-    import termios
-
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
     from raftnode.network.tls.tls_socket import TlsSocket
 
-_SO_NWRITE: Final = 0x1024
-"""From Apple's sys/socket.h; Python doesn't export it."""
 _TRANSFERRED: Final = struct.Struct("120xQQ")
 """``tcpi_bytes_acked`` and ``tcpi_bytes_received`` in Linux's ``tcp_info``."""
 _SILENCES: Final = struct.Struct("44xI4xI")
@@ -27,17 +21,6 @@ _TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
 _TRANSIT_SECONDS: Final = 1.0
 
 _reserved_ports: Final[set[int]] = set()
-
-
-def queued_bytes(connection: socket.socket | TlsSocket) -> int:
-    """Return how much output waits in the kernel's buffer; 0 if that is unknown, or the socket is closed."""
-    with suppress(OSError, ValueError):
-        if sys.platform == "linux":
-            count = fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4))
-        else:
-            count = connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE, 4)
-        return int.from_bytes(count, sys.byteorder)
-    return 0
 
 
 def transferred_bytes(connection: socket.socket | TlsSocket) -> int | None:

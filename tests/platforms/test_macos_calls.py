@@ -17,6 +17,8 @@ from types import SimpleNamespace
 import pytest
 
 from fileserver.cli.__main__ import run
+from fileserver.client.drivers.system import SocketChannel
+from fileserver.config import Address
 from fileserver.host.durable_file import write_durably
 from fileserver.host.process.free_memory import FreeMemory, Memory
 from fileserver.platforms import inspection, machine, server_sockets, support
@@ -30,6 +32,7 @@ pytestmark = pytest.mark.full
 needs_ps = pytest.mark.skipif(not Path("/bin/ps").exists(), reason="ps isn't installed")
 
 F_FULLFSYNC = 51
+SO_NWRITE = 0x1024
 
 
 @pytest.fixture(autouse=True)
@@ -134,6 +137,16 @@ def test_a_reused_process_id_gets_no_signal_while_a_server_starts(tmp_path: Path
         path.write_text(f"{stranger.pid}\n")
         assert pidfile.signal_holder(path, signal.SIGKILL) is None
     assert stranger.returncode == 0
+
+
+def test_the_client_sees_the_progress_of_a_slow_upload() -> None:
+    class Uploading(socket.socket):
+        def getsockopt(self, level, option, size):
+            assert (level, option) == (socket.SOL_SOCKET, SO_NWRITE)
+            return (5000).to_bytes(size, sys.byteorder)
+
+    with Uploading() as connection:
+        assert SocketChannel(connection, Address("127.0.0.1", 1), None).unacknowledged_bytes() == 5000
 
 
 def test_no_port_is_reserved_twice() -> None:

@@ -12,15 +12,10 @@ from typing import Any, Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Flag, Task, run
 from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
-from fileserver.client.drivers.system import (
-    RECEIVE_BYTES,
-    SIGNALS_INTERRUPT_WAITS,
-    SocketChannel,
-    SystemDriver,
-    prepare,
-)
+from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.client.forks import process_id
 from fileserver.config import Address
+from raftnode.portable import SIGNALS_INTERRUPT_WAITS
 
 T = TypeVar("T")
 _WAIT_SECONDS_MAX: Final = 1e6

@@ -11,8 +11,9 @@ from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Channel
 from fileserver.client.core.failures import NoConnectionError
-from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare, socket_error
+from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.config import Address
+from raftnode.portable import socket_error
 
 T = TypeVar("T")
 _OPERATIONS_PER_TURN: Final = 16

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import os
-import select
 import socket
 import struct
-import sys
 import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -14,24 +12,17 @@ from typing import TYPE_CHECKING, Final
 from fileserver.client.drivers.lookups import Lookups
 from fileserver.client.forks import Origin
 from fileserver.config import Address
-from raftnode.network.sockets.tcp import refuse_self_connection
-
-if sys.platform == "linux":
-    import fcntl
-    import termios
+from raftnode import portable
+from raftnode.network.tcp import refuse_self_connection
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Encryption, Tls
 
 RECEIVE_BYTES: Final = 120 * 1024
 """From 128 KiB on, malloc maps and unmaps memory for each reply."""
-SIGNALS_INTERRUPT_WAITS: Final = os.name != "nt"
-"""On Windows, Python notices Ctrl+C only after a wait for a socket or a lock has ended."""
 _DROPPED_BYTES_MIN: Final = 256 * 1024
 _SSL_WANT_READ: Final = 2
 """What a socket with TLS says instead of BlockingIOError. Importing its constant would take time."""
-if sys.platform != "win32":
-    _LEASE_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class SystemDriver:
@@ -49,10 +40,7 @@ class SystemDriver:
             self._encryption = encryption.Encryption(tls)
 
     def lease_time(self) -> float:
-        if sys.platform == "win32":
-            return time.monotonic()  # There it keeps counting while the machine sleeps.
-        else:
-            return time.clock_gettime(_LEASE_CLOCK)
+        return portable.monotonic_with_sleep()
 
 
 class SocketChannel:
@@ -65,14 +53,12 @@ class SocketChannel:
         self._encryption: Final = encryption
         self._unread = b""
         """Bytes that `is_quiet` has received, since TLS can't peek. `receive` returns them first."""
-        self._readable: Final = select.poll() if hasattr(select, "poll") else None  # Eventlet removes it.
-        if sys.platform != "win32" and self._readable is not None:
-            self._readable.register(connected, select.POLLIN)
+        self._poll: Final = portable.input_poller(connected)
 
     def is_quiet(self) -> bool:
         if self._unread:
             return False
-        if self._readable is not None and not self._readable.poll(0):  # This saves two system calls.
+        if self._poll is not None and not self._poll(0):  # This saves two system calls.
             return True
         self._socket.settimeout(0)  # What has arrived may concern only TLS.
         try:
@@ -84,10 +70,7 @@ class SocketChannel:
         return False
 
     def unacknowledged_bytes(self) -> int:
-        if sys.platform == "linux":
-            with suppress(OSError, ValueError):  # The socket is closed.
-                return int.from_bytes(fcntl.ioctl(self._socket, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
-        return 0
+        return portable.queued_bytes(self._socket)
 
     def shut_down(self) -> None:
         with suppress(OSError):
@@ -104,16 +87,6 @@ class SocketChannel:
         """Raise the server's objection to our certificate, if that is why receiving has failed."""
         if self._encryption is not None and (refusal := self._encryption.refusal(error, self._server)):
             raise refusal from error
-
-
-def socket_error(number: int) -> OSError:
-    """Return the exception for a value of SO_ERROR."""
-    if sys.platform == "win32":
-        import ctypes  # noqa: PLC0415 - strerror doesn't know Winsock's numbers
-
-        return ctypes.WinError(number)
-    else:
-        return OSError(number, os.strerror(number))
 
 
 def prepare(connected: socket.socket) -> None:

@@ -20,6 +20,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.host.http.parser import RequestParser
 from fileserver.host.ports.tls_acceptor import user_of
 from fileserver.platforms import server_sockets
+from raftnode import portable
 
 NO_DEADLINE: Final = math.inf
 _BUFFER_BYTES: Final = 512 * 1024
@@ -156,7 +157,7 @@ class Wire:
         if not self.is_lost and self.transport.get_write_buffer_size():
             return True
         client = self._socket()
-        return client is not None and server_sockets.queued_bytes(client) > 0
+        return client is not None and portable.queued_bytes(client) > 0
 
     def is_silent_for(self, duration_ms: int) -> bool:
         """Return whether no data has moved for this long. Only the kernel knows, as its buffers hide slow progress."""

@@ -12,7 +12,7 @@ import attrs
 from fileserver.config import Address, ServerConfig
 from fileserver.config.addresses import is_loopback, resolve
 from raftnode.network.sockets.listening import EVERYWHERE, SocketAddress, open_sockets, overlap
-from raftnode.network.sockets.tcp import enable_keepalive
+from raftnode.network.tcp import enable_keepalive
 
 BACKLOG: Final = 1024
 PROBE_AFTER_SECONDS: Final = 300

@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias
 from fileserver.platforms import server_sockets
 from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.limits import Limits
+from raftnode import portable
 from raftnode.eventloop.polling import READABLE
 from raftnode.network.tls.tls_socket import TlsSocket
 
@@ -59,7 +60,7 @@ class SocketConnection:
 
     def check_progress(self, now: float) -> None:
         """Notice that the client reads: it may take minutes to empty the system's buffers before more can be sent."""
-        queued_bytes = server_sockets.queued_bytes(self.socket)
+        queued_bytes = portable.queued_bytes(self.socket)
         if queued_bytes != self.queued_bytes:
             self.queued_bytes = queued_bytes
             self.sent_at = now

@@ -24,7 +24,7 @@ from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.links import Address, Link, Poller
 from raftnode.network.sockets.listening import open_sockets
-from raftnode.network.sockets.tcp import enable_keepalive, refuse_self_connection, set_tcp_option
+from raftnode.network.tcp import enable_keepalive, refuse_self_connection, set_tcp_option
 from raftnode.network.tls.tls_socket import TlsSocket
 
 UNSENT_BYTES_MAX = 512 * 1024

@@ -49,7 +49,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     async def sleep(_driver, seconds):
         clock.sleep(seconds)
 
-    monkeypatch.setattr(system, "time", SimpleNamespace(monotonic=clock.monotonic, clock_gettime=time.clock_gettime))
+    monkeypatch.setattr(system, "time", SimpleNamespace(monotonic=clock.monotonic))
     for driver in (BlockingDriver, AnyioDriver):
         monkeypatch.setattr(driver, "sleep", sleep)
     return clock

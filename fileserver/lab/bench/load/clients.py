@@ -13,7 +13,7 @@ from typing import Final
 from fileserver.config import Address
 from fileserver.lab.bench.load.load import Kind, SignIn
 from fileserver.server.frontends.limits import raise_open_files_limit
-from raftnode.network.sockets.tcp import is_self_connection
+from raftnode.network.tcp import is_self_connection
 
 CONNECT_SECONDS: Final = 5.0
 RECONNECT_SECONDS: Final = 2.0
