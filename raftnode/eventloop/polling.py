@@ -45,6 +45,7 @@ class SelectorPoller:
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
         self._unwatched: set[int] = set()  # Registered with the mask 0, which selectors don't take.
+        self._next_position = 0
 
     def register(self, fd: int, eventmask: int, /) -> None:
         """Begin to watch a file descriptor."""
@@ -70,7 +71,14 @@ class SelectorPoller:
         masks: dict[int, int] = {}
         for key, events in self._selector.select(timeout):  # A kqueue reports reading and writing separately.
             masks[key.fd] = masks.get(key.fd, 0) | _from_selector(events)
-        return list(masks.items())[:maxevents]
+        ready = list(masks.items())
+        if len(ready) <= maxevents:
+            return ready
+        # The selector reports all ready sockets, in the same order each time. Take turns, as epoll does, or busy
+        # sockets at the front would starve the rest.
+        start = self._next_position % len(ready)
+        self._next_position = start + maxevents
+        return (ready[start:] + ready[:start])[:maxevents]
 
     def fileno(self) -> int:
         """Give a descriptor that is readable when `poll` has something to give."""

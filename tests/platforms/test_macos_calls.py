@@ -10,7 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -26,6 +26,7 @@ from fileserver.server.directory import pidfile
 from fileserver.server.frontends.limits import raise_open_files_limit
 from fileserver.server.resources.memory_watch import MemoryWatch
 from raftnode import portable
+from raftnode.eventloop.polling import WRITABLE, SelectorPoller
 from tests.course import isolation
 
 pytestmark = pytest.mark.full
@@ -147,6 +148,15 @@ def test_the_client_sees_the_progress_of_a_slow_upload() -> None:
 
     with Uploading() as connection:
         assert SocketChannel(connection, Address("127.0.0.1", 1), None).unacknowledged_bytes() == 5000
+
+
+def test_busy_sockets_do_not_starve_the_others() -> None:
+    with ExitStack() as stack, closing(SelectorPoller()) as poller:
+        for _ in range(3):
+            for each in socket.socketpair():
+                poller.register(stack.enter_context(each).fileno(), WRITABLE)
+        served = [descriptor for _ in range(3) for descriptor, _ in poller.poll(0, 2)]
+    assert len(served) == len(set(served)) == 6
 
 
 def test_no_port_is_reserved_twice() -> None:
