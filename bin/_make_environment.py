@@ -317,7 +317,8 @@ def started(command: list[str], **options: Any) -> Iterator[subprocess.Popen[str
             yield process
         finally:
             if process.poll() is None:
-                os.killpg(process.pid, signal.SIGKILL)
+                with suppress(PermissionError):  # macOS refuses if the whole group has just exited.
+                    os.killpg(process.pid, signal.SIGKILL)
                 process.wait()
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)

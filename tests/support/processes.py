@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from threading import Event
 from types import TracebackType
@@ -57,4 +58,5 @@ def run_with_limit(command: list[str], seconds_max: float, *, after: Event | Non
             raise
         finally:
             if process.returncode is None:
-                os.killpg(process.pid, signal.SIGKILL)
+                with suppress(PermissionError):  # macOS refuses if the whole group has just exited.
+                    os.killpg(process.pid, signal.SIGKILL)
