@@ -205,6 +205,8 @@ def remove_unused(releases: Path, kept: set[Path]) -> None:
     for command_line in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
             running.append(os.fsdecode(command_line.read_bytes()))
+    if not running:  # Without /proc, as on macOS, any release may be in use.
+        return
     for release in releases.iterdir():
         is_used = release in kept or any(each.startswith(f"{release}/") for each in running)
         is_ours = is_release_name(release.name) and not release.is_symlink() and (release / "pyvenv.cfg").exists()

@@ -3,6 +3,7 @@
 import ctypes
 import errno
 import fcntl
+import importlib
 import os
 import resource
 import shutil
@@ -28,6 +29,7 @@ from fileserver.server.resources.memory_watch import MemoryWatch
 from raftnode import portable
 from raftnode.eventloop.polling import WRITABLE, SelectorPoller
 from tests.course import isolation
+from tests.support.checkouts import ROOT
 
 pytestmark = pytest.mark.full
 needs_ps = pytest.mark.skipif(not Path("/bin/ps").exists(), reason="ps isn't installed")
@@ -157,6 +159,18 @@ def test_busy_sockets_do_not_starve_the_others() -> None:
                 poller.register(stack.enter_context(each).fileno(), WRITABLE)
         served = [descriptor for _ in range(3) for descriptor, _ in poller.poll(0, 2)]
     assert len(served) == len(set(served)) == 6
+
+
+def test_an_upgrade_keeps_releases_that_may_be_running(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.syspath_prepend(ROOT / "bin")
+    installer = importlib.import_module("_install")
+    monkeypatch.setattr(installer, "is_release_name", lambda _: True)
+    monkeypatch.setattr(installer, "Path", lambda path: tmp_path / path.lstrip("/"))
+    release = tmp_path / "old"
+    release.mkdir()
+    (release / "pyvenv.cfg").touch()
+    installer.remove_unused(tmp_path, kept=set())
+    assert release.exists()
 
 
 def test_no_port_is_reserved_twice() -> None:
