@@ -48,7 +48,7 @@ def checkout(tmp_path):
     root = tmp_path / "checkout"
     for name in ("bin", "fileserver", "raftnode", "statemachine", "tests"):
         copy_of(ROOT / name, root / name)
-    for name in ("LICENSE", "pyproject.toml", *LOCKS.values()):
+    for name in (".gitattributes", "LICENSE", "pyproject.toml", *LOCKS.values()):
         shutil.copy(ROOT / name, root)
     return install(root)
 
