@@ -273,6 +273,8 @@ class RunOptions:
                 election_timeout_us_min=election_us,
                 election_timeout_us_max=2 * election_us,
                 heartbeat_us=heartbeat_us,
+                # Simulated clients are too slow to make a leader busy, so a quarter of the runs lower the bar.
+                busy_round_us=200_000 if heartbeat_us == 150_000 else Options().busy_round_us,
                 append_bytes_max=rng.choice((200, 1 << 20)),
                 inflight_messages_max=rng.choice((1, 4, 256)),
                 snapshot_chunk_bytes=chunk_bytes,

@@ -231,6 +231,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("heartbeat-us", _Part.RAFT, "heartbeat_us", _TIME),
         Setting("election-us-min", _Part.RAFT, "election_timeout_us_min", _TIME),
         Setting("election-us-max", _Part.RAFT, "election_timeout_us_max", _TIME),
+        Setting("busy-round-us", _Part.RAFT, "busy_round_us", _TIME),
         Setting("append-bytes", _Part.RAFT, "append_bytes_max", _SIZE),
         Setting("inflight-messages", _Part.RAFT, "inflight_messages_max", _SIZE),
         Setting("snapshot-chunk-bytes", _Part.RAFT, "snapshot_chunk_bytes", _SIZE),
