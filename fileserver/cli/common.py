@@ -264,6 +264,8 @@ class PathOption(click.Path):
         """Return the path; see click."""
         if value == "":
             self.fail("The path is empty.", param, ctx)
+        if isinstance(value, str):
+            value = console.expand_home(value)
         return super().convert(value, param, ctx)
 
     def fail(self, message: str, param: click.Parameter | None = None, ctx: click.Context | None = None) -> NoReturn:

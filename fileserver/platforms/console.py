@@ -1,4 +1,4 @@
-"""Terminals, standard streams, and the signals that stop a program."""
+"""Terminals, shells, standard streams, and the signals that stop a program."""
 
 from __future__ import annotations
 
@@ -31,6 +31,16 @@ if sys.platform == "win32":
     def is_interactive(stream: TextIO) -> bool:
         """Return whether an open stream is a console. ``isatty`` is also true for NUL."""
         return stream.isatty() and _add_console_mode(stream, 0)
+
+    def expand_home(path: str) -> str:
+        """Expand ``~`` in a local path, which the shells leave to the program. ``~$a.docx`` is an ordinary name."""
+        return os.path.expanduser(path) if path[:2] in ("~", "~/", "~\\") else path
+
+    def expand_wildcards(path: str) -> list[str]:
+        """Expand ``*`` and ``?`` in a local path, if anything matches. Unlike brackets, they can't be in a name."""
+        import glob  # noqa: PLC0415 - few commands need it
+
+        return sorted(glob.glob(path.replace("[", "[[]"))) or [path]
 
     def prepare_output() -> None:
         """Make output behave as on Unix. By default, a pipe would get CRLF and a legacy code page."""
@@ -95,6 +105,14 @@ else:
     def is_interactive(stream: TextIO) -> bool:
         """Return whether an open stream is a terminal."""
         return stream.isatty()
+
+    def expand_home(path: str) -> str:
+        """Return a local path unchanged, since the shell has expanded it."""
+        return path
+
+    def expand_wildcards(path: str) -> list[str]:
+        """Return only this local path, since the shell has expanded it."""
+        return [path]
 
     def prepare_output() -> None:
         """Leave the standard streams as they are."""

@@ -148,3 +148,20 @@ def test_backslashes_and_drives_in_arguments(windows_fs: Run) -> None:
     assert windows_fs("get", "t/a", "new\\").returncode == 0
     assert contents(Path("new")) == {"a": b"1"}
     assert windows_fs("get", "t/", "Q:\\missing").returncode == 2
+
+
+def test_local_paths_are_expanded(windows: Windows, running: Server, fs: Run) -> None:
+    make_files(Path("home"), {"[1]/a.txt": b"1", "[1]/b.txt": b"2", "[1]/c.log": b"3"})
+    Path("~$d.docx").write_bytes(b"4")
+    variables = {"USERPROFILE": windows_path(Path("home")), "QUINTET_SERVERS": running.servers[0]}
+    for line in (r"put ~\[1]\*.txt ~$d.docx t/", r"write t/c --file ~\[1]\c.log", "get t/ ~/out"):
+        done = windows.fs(*line.split(), variables=variables)
+        assert done.returncode == 0, done.stderr
+    assert contents(Path("home/out")) == {"a.txt": b"1", "b.txt": b"2", "c": b"3", "~$d.docx": b"4"}
+
+
+def test_a_target_with_the_wrong_syntax_is_refused(windows_fs: Run, client: Client) -> None:
+    make_files(Path("in"), {"a": b"1"})
+    assert b"put in site/docs/" in windows_fs("put", "in", ".\\site\\docs\\").stderr
+    assert not paths(client)
+    assert b"doesn't allow :" in windows_fs("backup", "at-12:30").stderr

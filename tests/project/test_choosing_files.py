@@ -20,7 +20,7 @@ SHOW_EVERY_FILE = {
     "cli/fs_commands/files/listing.py:_earlier_entries",
     "cli/fs_commands/files/listing.py:_entries",
     "cli/fs_commands/files/listing.py:list_files",
-    "cli/fs_commands/files/targets.py:looks_misplaced",
+    "cli/fs_commands/files/targets.py:_has_prefix",
     "cli/fs_commands/files/usage.py:_add_up",
     "gateway/rest/routes/lists.py:_Page",
     "gateway/rest/routes/overviews.py:folder_sizes",

@@ -49,6 +49,7 @@ async def corrected(
         top, relative = _split_top(text, is_top)
         if top:
             relative = _through_link(relative, links)
+        _check_not_converted(relative)
         guesses = [] if negation else [*_other_readings(relative), *_from_above(relative, tops)]
         twins = sorted({normalize("NFC", relative), normalize("NFD", relative)} - {relative})
         if not (top or guesses or twins):
@@ -133,6 +134,15 @@ def _is_anchored(pattern: str) -> bool:
     return "/" in pattern.rstrip("/ ") and not pattern.startswith("**/")
 
 
+def _check_not_converted(pattern: str) -> None:
+    """Raise MistakenPatternError if Git Bash has turned ``/uploads`` into ``C:/Program Files/Git/uploads``."""
+    if re.match("[A-Z]:/", pattern) and "MSYSTEM" in os.environ:
+        raise MistakenPatternError(
+            f"the pattern {quote(pattern)} excludes nothing: Git Bash rewrites arguments that begin with /, "
+            "unless you set MSYS2_ARG_CONV_EXCL='*'"
+        )
+
+
 def _literal(path: str) -> str:
     """Return a pattern for a path. A line break would end it, so a wildcard stands for that."""
     return re.sub(r"[\r\n]", "?", re.sub(r"([][*?\\])", r"\\\1", path))
@@ -191,7 +201,7 @@ def _other_readings(pattern: str) -> Iterator[list[str]]:
         re.sub(r"\s+#.*", "", pattern).strip().strip("'\"\u2018\u2019\u201c\u201d"),
         pattern.removeprefix("- "),  # A filter rule of rsync or rclone
         _from_expression(pattern),
-        re.sub(r"\\(?=[\w.])|(?<=\w)\\(?=\*)|/(?:\.?/)+", "/", pattern),
+        re.sub(r"\\(?=[\w.])|(?<=\w)\\(?=\*)|\\\\$|/(?:\.?/)+", "/", pattern),
         pattern if "*" in pattern else pattern.replace("[", r"\["),
         path_of(pattern.encode(errors="surrogateescape")).decode(errors="surrogateescape"),
     )

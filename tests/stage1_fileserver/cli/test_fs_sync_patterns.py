@@ -163,3 +163,14 @@ def test_lines_are_patterns_wherever_they_come_from(fs, client):
 def test_an_unreadable_file_of_patterns_stops_the_transfer(fs, client, name):
     make_files(Path(), {"app/.env": b"", "latin": b"cl\xe9", "wide": ".env".encode("utf-16-le")})
     assert (fs("put", "app", "t/", "--exclude-from", name).returncode, paths(client)) == (2, [])
+
+
+@pytest.mark.parametrize(
+    ("pattern", "advice"), [("C:/Program Files/Git/uploads", "Git Bash"), ("uploads\\\\", "write uploads/")]
+)
+def test_a_pattern_from_a_windows_shell_deletes_nothing(fs, client, monkeypatch, pattern, advice):
+    monkeypatch.setenv("MSYSTEM", "MINGW64")
+    client.write("t/uploads/photo", b"1")
+    make_files(Path("in"), {"a": b"2"})
+    assert advice.encode() in fs("put", "in", "t/", "--delete", "--exclude", pattern).stderr
+    assert client.exists("t/uploads/photo")

@@ -30,6 +30,7 @@ from fileserver.model.errors import DENIED
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.values import replace
 from fileserver.platforms import support
+from fileserver.platforms.local_names import why_forbidden
 
 _STANDARD_OUTPUT: Final = ("-", "/dev/stdout", "/dev/fd/1")
 _WHEN_FULL: Final = ": remove the oldest backups there with rm -r, since --keep acts only after a new one is complete"
@@ -92,8 +93,7 @@ def backup(
     if file is None:
         raise click.UsageError("Missing argument 'FILE', or --into DIR.")
     is_stream = file in _STANDARD_OUTPUT or Path(file).is_fifo()
-    if file in _STANDARD_OUTPUT and is_terminal(sys.stdout):
-        fail("a backup isn't text: redirect the output with > FILE, or into a pipe")
+    _refuse_unsuitable(file)
     cluster.follow_rotations()
     cluster.act_as_admin()
     name = "standard output" if file == "-" else file
@@ -118,6 +118,13 @@ def backup(
     if not (file in _STANDARD_OUTPUT and os.path.sameopenfile(1, 2)):  # Under nohup or 2>&1, it would spoil the backup.
         print(one_line(f"{name}: {_described(dump, bar)}", summary), file=summary)
     _fail_if_flawed(dump)
+
+
+def _refuse_unsuitable(file: str) -> None:
+    if why := why_forbidden(os.fsencode(Path(file).name)):  # On NTFS, 12:30.backup is a hidden stream of the file 12.
+        fail(f"{file}: {why}")
+    if file in _STANDARD_OUTPUT and is_terminal(sys.stdout):
+        fail("a backup isn't text: redirect the output with > FILE, or into a pipe")
 
 
 @click.command(hidden=True)

@@ -33,7 +33,7 @@ from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Rules, Transfer
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.names import name_of
-from fileserver.platforms.console import stop_signals
+from fileserver.platforms.console import expand_home, expand_wildcards, stop_signals
 
 _STANDARD_ERROR: Final = 2
 
@@ -53,6 +53,7 @@ class Options(Rules):
 def put(cluster: ClusterAccess, sources: Sequence[str], target: str | None, options: Options) -> None:
     """Upload files and directories."""
     _check_not_empty(*sources)
+    sources = [match for each in sources for match in expand_wildcards(expand_home(each))]
     run = _Run(options, is_put=True)
     found = _local_sources([*map(os.fsencode, sources)], run.report)
     path = None if target is None else os.fsencode(target)
@@ -100,7 +101,7 @@ def get(cluster: ClusterAccess, sources: Sequence[str], target: str | None, opti
         refuse_remote_target(target)
     run = _Run(options, is_put=False)
     paths = [*map(os.fsencode, sources)]
-    local = None if target is None else os.fsencode(target)
+    local = None if target is None else os.fsencode(expand_home(target))
 
     async def plan(client: Remote) -> list[Transfer]:
         return await transfers_to_get(

@@ -56,13 +56,24 @@ def refuse_local_target(cluster: ClusterAccess, sources: Sequence[str], target: 
 
 def looks_misplaced(cluster: ClusterAccess, target: str) -> bool:
     """Return whether a target would make an odd folder that the cluster doesn't have."""
+    if _has_local_separator(target):
+        return not _has_prefix(cluster, target)
     if (odd := _odd_folder(target)) is None:
         return False
     if not odd[0].endswith(("/", ":")):
         return True
     prefix = target[: target.find("/", odd.end() - 1) + 1] or odd[0]  # For s3:b/k, that is s3:b/.
+    return not _has_prefix(cluster, prefix)
+
+
+def _has_prefix(cluster: ClusterAccess, prefix: str) -> bool:
     with cluster.connected() as client:
-        return not next(client.scan(name_of(os.fsencode(prefix))), None)
+        return next(client.scan(name_of(os.fsencode(prefix))), None) is not None
+
+
+def _has_local_separator(target: str) -> bool:
+    """Return whether a target has a backslash, on a platform where that separates directories."""
+    return os.sep != "/" and os.sep in target
 
 
 def refuse_remote_target(target: str) -> None:
@@ -81,7 +92,7 @@ def warn_of_odd_name(client: Client, argument: str) -> None:
     ``write``, ``cas`` and ``append`` accept any name, since scripts depend on that. Finding a clash takes requests, so
     it is done only for people.
     """
-    if _odd_folder(argument):
+    if _odd_folder(argument) or _has_local_separator(argument):
         plain = plain_path(argument)
         advice = f"; did you mean {plain}?" if plain else ""
         warn(f"warning: the name {argument} was stored as typed, but it {why_odd(argument)}{advice}")
@@ -103,6 +114,8 @@ def why_odd(target: str) -> str:
     """Return what is wrong with a target in the cluster."""
     if remote := re.match(_REMOTE, target):
         return "is a URL" if remote[0].endswith("://") else "looks like a path on another host"
+    if _has_local_separator(target):
+        return "has a backslash, and the cluster separates folders with /"
     return "looks like a local path, and the cluster has no current folder or root"
 
 
@@ -113,5 +126,6 @@ def command_line(*words: str) -> str:
 
 def plain_path(target: str) -> str:
     """Return the path in the cluster that a target most likely stands for; empty for the top folder."""
+    target = target.replace(os.sep, "/")
     path = posixpath.normpath("/" + re.sub(f"^(?:{_ROOT})", "", target)).lstrip("/")
     return f"{path}/" if path and target.endswith(("/", "/.", "/..")) else path
