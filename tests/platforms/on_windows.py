@@ -9,12 +9,14 @@ import subprocess
 import sys
 import threading
 import time
+import zoneinfo
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from fileserver import testing
 from fileserver.client import AsyncClient, Client, NotAppliedError, TlsFiles
+from fileserver.client.history.dates import parse_date
 
 LARGE = random.Random(1).randbytes(5 << 20)
 FS = [sys.executable, "-m", "fileserver", "fs"]
@@ -107,3 +109,8 @@ def test_nul_is_not_a_terminal(client):
 def test_a_temporary_cluster_is_refused(request):
     with pytest.raises(testing.ClusterError, match="WSL"):
         request.getfixturevalue("quintet_cluster")
+
+
+def test_time_zones_have_names():
+    zoneinfo.reset_tzpath([])  # Conda's Python comes with a database, but that of python.org doesn't.
+    assert parse_date("2026-07-01 12:00 Europe/Berlin") == parse_date("2026-07-01 10:00Z")

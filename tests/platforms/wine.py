@@ -78,7 +78,7 @@ def _pins() -> dict[str, str]:
     pins = locked("requirements.lock", MARKERS)
     pins.pop("uvloop", None)
     development = locked("requirements-dev.lock", MARKERS)
-    return pins | {name: development.get(name, name) for name in _PYTEST}
+    return pins | {name: development.get(name, name) for name in (*_PYTEST, "tzdata")}
 
 
 def _environment(prefix: Path) -> dict[str, str]:

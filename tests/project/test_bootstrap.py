@@ -372,4 +372,5 @@ def test_the_lock_satisfies_the_requirements(name: str, groups: list[str]) -> No
     ]
     versions = locked(name)
     for requirement in map(Requirement, wanted):
-        assert requirement.specifier.contains(versions[requirement.name]), requirement
+        if requirement.marker is None or requirement.marker.evaluate():  # The scripts don't run on Windows.
+            assert requirement.specifier.contains(versions[requirement.name]), requirement
