@@ -153,10 +153,17 @@ def test_backslashes_and_drives_in_arguments(windows_fs: Run) -> None:
 def test_local_paths_are_expanded(windows: Windows, running: Server, fs: Run) -> None:
     make_files(Path("home"), {"[1]/a.txt": b"1", "[1]/b.txt": b"2", "[1]/c.log": b"3"})
     Path("~$d.docx").write_bytes(b"4")
-    variables = {"USERPROFILE": windows_path(Path("home")), "QUINTET_SERVERS": running.servers[0]}
-    for line in (r"put ~\[1]\*.txt ~$d.docx t/", r"write t/c --file ~\[1]\c.log", "get t/ ~/out"):
-        done = windows.fs(*line.split(), variables=variables)
-        assert done.returncode == 0, done.stderr
+    lines = (r"put ~\[1]\*.txt ~$d.docx t/", r"write t/c --file ~\[1]\c.log", "get t/ ~/out")
+    # Wine overrides an inherited USERPROFILE.
+    code = """if True:
+        import contextlib, os, sys
+        from fileserver.cli.fs import main
+        os.environ["USERPROFILE"] = os.path.abspath("home")
+        for line in sys.argv[1:]:
+            with contextlib.suppress(SystemExit):
+                main(line.split())
+    """
+    assert windows.python("-c", code, *lines, variables={"QUINTET_SERVERS": running.servers[0]}).returncode == 0
     assert contents(Path("home/out")) == {"a.txt": b"1", "b.txt": b"2", "c": b"3", "~$d.docx": b"4"}
 
 
