@@ -6,10 +6,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import attrs
 import pytest
 
 from fileserver import testing
 from fileserver.client import Client
+from tests.platforms.downloads import ROOT, cached, check
 from tests.platforms.wine import windows_path
 
 BINARY = b"\r\n\n\x1a\0" + random.Random(1).randbytes(2 << 20) + b"\x1a"
@@ -86,6 +88,35 @@ def test_a_backup_is_restored(fs, quintet_cluster, tmp_path, kind):
     with testing.cluster() as empty, Client(empty.servers) as client:
         fs("--servers", empty.servers[0], "restore", source, content=piped)
         assert client.read("földer/binary").content == BINARY
+
+
+@pytest.mark.parametrize("kind", ["clone", "wheel"])
+def test_pip_installs_a_working_command(windows, quintet_cluster, tmp_path, kind):
+    def download(folder):
+        check(sys.executable, "-m", "pip", "install", "--no-compile", "--target", folder, "pip", "hatchling")
+
+    def importing(*folders):
+        return {"PYTHONPATH": ";".join(map(windows_path, (*folders, windows.packages)))}
+
+    tools = cached("build-tools", download)
+    source = ROOT
+    if kind == "wheel":
+        build = [sys.executable, "-m", "hatchling", "build", "--target=wheel", "--directory", tmp_path]
+        subprocess.run(build, cwd=ROOT, env={"PYTHONPATH": tools}, check=True)
+        (source,) = tmp_path.glob("*.whl")
+    # A WMI query makes Wine start its desktop, which keeps our pipes open. Python's platform module works without WMI.
+    (tmp_path / "hidden").mkdir()
+    (tmp_path / "hidden/_wmi.py").write_text("raise ImportError")
+    # Without an index, pip fails if the package needs anything beyond the locked dependencies for Windows.
+    options = ["--isolated", "--no-index", "--no-build-isolation", "--no-compile", "--no-cache-dir"]
+    options += ["--prefix", tmp_path, "--log", "pip.log"]
+    variables = importing(tmp_path / "hidden", tools)
+    done = windows.python("-m", "pip", "install", *options, source, variables=variables, cwd=tmp_path)
+    assert b"Successfully installed quintet" in done.stdout, (done.stdout + done.stderr).decode(errors="replace")
+    installed = attrs.evolve(windows, executable=tmp_path / "Scripts/quintet-fs.exe")
+    variables = importing(tmp_path / "Lib/site-packages")
+    done = installed.python("--servers", quintet_cluster.servers[0], "status", variables=variables, cwd=tmp_path)
+    assert b"leader" in done.stdout, done.stderr.decode()
 
 
 def test_the_other_commands_work(windows, quintet_cluster, tmp_path):
