@@ -119,6 +119,8 @@ class Environment:
         """The servers' free memory, which sets their budget for unread replies. If it is known, clients read slowly."""
         self.harmed_blobs: set[BlobId] = set()
         """The blobs that some server may rightly report as damaged."""
+        self.next_fault_us = 0
+        """When the next fault strikes; in the past if none is planned."""
         self.digest = 0
         self.events: Counter[str] = Counter()
         """The number of events by kind."""

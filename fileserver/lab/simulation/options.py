@@ -87,6 +87,8 @@ class Load:
     """The number of programs that update, increment, touch and revert expiring files with the product's client."""
     services: int = 0
     """The number of programs that announce themselves, campaign, and write in fenced transactions."""
+    racers: int = 0
+    """The number of clients that send bursts of overlapping reads and writes, spread over the servers."""
     memcached: int = 0
     """The number of clients that speak memcached's protocol."""
     careless: int = 0

@@ -22,6 +22,7 @@ from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import SimulatedClient
 from fileserver.lab.simulation.clients.memcached_client import MemcachedClient
 from fileserver.lab.simulation.clients.publishing_client import PublishingClient
+from fileserver.lab.simulation.clients.racing_client import RacingClient
 from fileserver.lab.simulation.clients.stray_client import StrayClient
 from fileserver.lab.simulation.clients.uploading_client import UploadingClient
 from fileserver.lab.simulation.clients.users import Operator, UserClient
@@ -104,6 +105,7 @@ class Simulation:
             WatchingClient(self.environment, self.servers, number, b"" if number == 1 else b"file-1")
             for number in range(1, load.watchers + 1)
         ]
+        self.clients += [RacingClient(self.environment, self.servers, number) for number in range(load.racers)]
         self.clients += [UserClient(self.environment, self.servers, user) for user in range(load.users)]
         if load.users:
             self.clients.append(Operator(self.environment, self.servers, load.users))

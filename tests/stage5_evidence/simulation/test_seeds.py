@@ -2,15 +2,18 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import pairwise
 
 import pytest
 
 from fileserver.lab.simulation.checks.model import batch_in
+from fileserver.lab.simulation.clients.racing_client import FILE as RACED_FILE
 from fileserver.lab.simulation.cluster.server import WatchedMachine
 from fileserver.lab.simulation.options import FaultKind
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.simulation import Simulation
+from fileserver.lab.sites import Sites
 from fileserver.model.commands import Result, Seal
 from fileserver.store.formats.batches import Payload
 from tests.stage5_evidence.planted.buggy_server import USUAL
@@ -19,7 +22,9 @@ from tests.support.effort import first
 pytestmark = [pytest.mark.full, pytest.mark.computing]
 
 SECOND_US = 1_000_000
-AS_FOUND = settings.parse("shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0")
+AS_FOUND = settings.parse(
+    "shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0 sites=none racers=0"
+)
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 
 
@@ -82,6 +87,18 @@ def test_racing_updates_keep_their_deadlines(conditions: str) -> None:
 def test_services_outlast_faults(conditions: str) -> None:
     values = USUAL | settings.parse(f"services=3 clients=1 faults=kill,partition,power-cut {conditions}")
     assert run(Trial(seed=1, duration_us=15 * SECOND_US, values=values)).failure is None
+
+
+@pytest.mark.parametrize("sites", Sites)
+def test_requests_overlap_between_distant_servers_under_faults(sites: Sites) -> None:
+    values = USUAL | settings.parse(f"sites={sites.value} racers=5 clients=1 faults=kill,partition,hand-over")
+    scenario = settings.changed(settings.draw(1), values)
+    simulation = Simulation(1, scenario.options, scenario.load)
+    simulation.run(6 * SECOND_US)
+    simulation.drop()
+    answered = [each for each in simulation.environment.history if each.reply and each.request.name == RACED_FILE]
+    overlaps = sum(later.request.called_us < earlier.returned_us for earlier, later in pairwise(answered))
+    assert overlaps > len(answered) / 2
 
 
 LARGE_CONTENT = (

@@ -245,6 +245,11 @@ class RequestSource:
         """Draw the rest of a request of one of the `KINDS`."""
         return self._made(self._operation(kind, name, is_plain=True))
 
+    def small_write(self, name: bytes) -> Request:
+        """Return a write of a few unique bytes, whatever sizes the load asks for."""
+        self._count += 1
+        return self._made(Write(name, b"%d.%d;" % (self._client, self._count)))
+
     def _operation(self, kind: type, name: bytes, *, is_plain: bool = False) -> Operation:
         if kind is Read:
             return Read(name)

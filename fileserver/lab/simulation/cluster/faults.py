@@ -81,6 +81,7 @@ class FaultInjector:
         if not self._environment.options.faults:
             return
         pause_us = self._rng.randrange(self._environment.options.pause_between_faults_us) + 1
+        self._environment.next_fault_us = self._environment.loop.now_us + pause_us
         self._environment.loop.after(pause_us, self._strike)
 
     def _strike(self) -> None:

@@ -13,6 +13,7 @@ import attrs
 
 from fileserver.lab.simulation.cluster.simulated_time import Loop
 from fileserver.lab.simulation.watcher import Watcher
+from fileserver.lab.sites import Sites
 from fileserver.lab.torture.network.shapes import Links
 
 Deliver = Callable[[int, int, bytes], bool]
@@ -31,6 +32,8 @@ class LinkQuality:
     """The fraction of messages that take up to ``long_delay_us_max``, and so are overtaken."""
     long_delay_us_max: int = 10_000_000
     in_order: bool = True
+    sites: tuple[Sites, ...] = ()
+    """The network picks one of these, and adds its steady delay to every message."""
 
 
 class SimulatedNetwork:
@@ -51,6 +54,13 @@ class SimulatedNetwork:
         self._calm_since_us = 0
         self._hung_up_us: dict[int, int] = {}
         self._clusters = 0
+        self._sites = rng.choice(link_quality.sites) if link_quality.sites else None
+
+    @property
+    def round_trip_us(self) -> int:
+        """The typical round trip between two servers."""
+        steady_us = self._sites.round_trip_us if self._sites else 0
+        return steady_us + self.link_quality.delay_us_min + self.link_quality.delay_us_max
 
     def calm(self) -> None:
         """Make all links fast and reliable. What is in flight arrives soon or not at all.
@@ -58,6 +68,7 @@ class SimulatedNetwork:
         Otherwise messages of an earlier leader would keep arriving for ten seconds, and delay elections.
         """
         self.link_quality = LinkQuality()
+        self._sites = None
         self._calm_since_us = self._loop.now_us
 
     def send(self, sender: int, receiver: int, message: bytes, leaves_us: int) -> None:
@@ -79,6 +90,8 @@ class SimulatedNetwork:
         arrives_us = leaves_us + int(
             link_quality.delay_us_min + rng.random() * (link_quality.delay_us_max - link_quality.delay_us_min)
         )
+        if self._sites is not None:
+            arrives_us += self._sites.delay_us(link)
         if link_quality.long_delays and rng.random() < link_quality.long_delays:
             arrives_us += rng.randrange(link_quality.long_delay_us_max)
         elif link_quality.in_order:

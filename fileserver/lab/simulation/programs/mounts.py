@@ -95,7 +95,7 @@ class Mount:
             self.heal()
         options = environment.options
         links = environment.options.link_quality
-        is_slow = options.pass_us or options.turn_us or options.apply_us or links.delay_us_max > 2_000
+        is_slow = options.pass_us or options.turn_us or options.apply_us or links.delay_us_max > 2_000 or links.sites
         is_hindered = is_slow or environment.load.limits_mounts
         self.is_calm = not (has_faults or options.faults or links.loss or links.long_delays or is_hindered)
         """Whether nothing excuses an error or a delay."""

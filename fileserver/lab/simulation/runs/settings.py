@@ -21,6 +21,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import attrs
 
 from fileserver.lab.simulation.options import MOUNT_WEIGHTS, WEIGHTS, FaultKind, Load, RunOptions
+from fileserver.lab.sites import Sites
 from fileserver.model.blobs import BLOB_BYTES_MAX
 from raftnode.storage.simulated_disk import Survival
 
@@ -55,6 +56,9 @@ FIRST_SEED_WITH_UPDATERS: Final = 100
 SERVICES: Final = 0.25
 FIRST_SEED_WITH_SERVICES: Final = 100
 """In this share of the runs without thousands of files, from this seed on, programs announce and campaign."""
+SITES: Final = 0.3
+FIRST_SEED_WITH_SITES: Final = 100
+"""In this share of the runs with several servers, from this seed on, the servers are far apart and requests overlap."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -237,6 +241,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("snapshot-chunk-bytes", _Part.RAFT, "snapshot_chunk_bytes", _SIZE),
         Setting("delay-us-min", _Part.LINKS, "delay_us_min", _Whole(0, 10**10)),
         Setting("delay-us-max", _Part.LINKS, "delay_us_max", _TIME),
+        Setting("sites", _Part.LINKS, "sites", _Names({each.value: each for each in Sites}, may_be_none=True)),
         Setting("loss", _Part.LINKS, "loss", _Share()),
         Setting("repeats", _Part.LINKS, "repeats", _Share()),
         Setting("long-delays", _Part.LINKS, "long_delays", _Share()),
@@ -268,6 +273,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
         Setting("updaters", _Part.LOAD, "updaters", _Whole(0, 1_000)),
         Setting("services", _Part.LOAD, "services", _Whole(0, 1_000)),
+        Setting("racers", _Part.LOAD, "racers", _Whole(0, 1_000)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
@@ -327,6 +333,7 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, updaters=3)
     if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:
         load = attrs.evolve(load, services=3)
+    options, load = _with_sites(options, load, seed)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:
@@ -339,6 +346,14 @@ def draw(seed: int) -> Scenario:
     if (load.big or load.medium) and rng.random() < 0.5:
         options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
     return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
+
+
+def _with_sites(options: RunOptions, load: Load, seed: int) -> tuple[RunOptions, Load]:
+    rng = Random(f"sites {seed}")
+    if seed < FIRST_SEED_WITH_SITES or options.servers == 1 or rng.random() >= SITES:
+        return options, load
+    link_quality = attrs.evolve(options.link_quality, sites=(rng.choice(list(Sites)),))
+    return attrs.evolve(options, link_quality=link_quality), attrs.evolve(load, racers=5)
 
 
 def _with_shared_names(load: Load, rng: Random) -> Load:

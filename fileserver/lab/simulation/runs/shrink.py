@@ -26,6 +26,8 @@ CALM: Mapping[str, Value] = {
     "long-delays": 0.0,
     "in-order": True,
     "delay-us-max": 1_000,
+    "sites": (),
+    "racers": 0,
     "big": 0.0,
     "medium": 0.0,
     "pipelined": 0.0,

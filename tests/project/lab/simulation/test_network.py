@@ -8,6 +8,7 @@ import pytest
 from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Loop
 from fileserver.lab.simulation.watcher import Watcher
+from fileserver.lab.sites import Sites
 
 LINK = (1, 2)
 
@@ -63,6 +64,16 @@ def test_good_links_carry_everything_once_in_order_and_in_time() -> None:
     assert setting.delivered == messages == [message for _, message in setting.fates.arrivals]
     assert all(200 <= at_us - 2_000 * place <= 1_000 for place, (at_us, _) in enumerate(setting.fates.arrivals))
     assert (network.sent, network.lost) == (100, 0)
+
+
+@pytest.mark.parametrize(
+    ("sites", "delay_us"),
+    [(Sites.ZONES, 1_000), (Sites.CITIES, 5_000), (Sites.REGIONS, 15_000), (Sites.ONE_FAR, 70_000)],
+)
+def test_distance_delays_every_message(sites: Sites, delay_us: int) -> None:
+    setting = Setting(LinkQuality(sites=(sites,)))
+    assert send(setting, setting.network(), 20, every_us=0) == setting.delivered
+    assert all(200 <= at_us - delay_us <= 1_000 for at_us, _ in setting.fates.arrivals)
 
 
 def test_in_order_means_that_nothing_overtakes() -> None:

@@ -5,9 +5,10 @@ import pytest
 from fileserver.lab.simulation.options import CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS, FaultKind
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.settings import BadSetting
+from fileserver.lab.sites import Sites
 
 
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", range(120))
 def test_every_run_can_be_written_down(seed: int) -> None:
     """A field that has no name here, in any of the classes, would be lost on the way."""
     scenario = settings.draw(seed)
@@ -23,6 +24,12 @@ def test_big_contents_go_into_snapshots_of_few_chunks() -> None:
     assert with_big
     assert min(with_big) == CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS
     assert any(scenario.options.raft.snapshot_chunk_bytes < min(with_big) for scenario in drawn)
+
+
+def test_only_new_seeds_draw_distant_sites_and_clusters_of_three_get_all_kinds() -> None:
+    drawn = [settings.draw(seed).options for seed in range(400)]
+    assert not any(options.link_quality.sites for options in drawn[:100])
+    assert {sites for options in drawn if options.servers == 3 for sites in options.link_quality.sites} == set(Sites)
 
 
 def test_only_differences_need_to_be_written() -> None:
