@@ -86,6 +86,9 @@ class ProxyNetwork(FaultyNetwork):
         while self._impairments.of(link).cut:
             await self._changed.wait()
 
+    async def _sleep_until(self, due_at: float) -> None:
+        await trio.sleep_until(due_at)
+
     async def _carry(
         self, link: Link, source: trio.SocketStream, target: trio.SocketStream, scope: trio.CancelScope
     ) -> None:
@@ -94,7 +97,7 @@ class ProxyNetwork(FaultyNetwork):
 
         async def hand_on() -> None:
             async for due_at, piece in receive:
-                await trio.sleep_until(due_at)
+                await self._sleep_until(due_at)
                 await self._until_open(link)
                 await target.send_all(piece)
             scope.cancel()
