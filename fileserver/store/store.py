@@ -38,9 +38,9 @@ import attrs
 
 from fileserver.model.commands import Result
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.events import EventKind
 from fileserver.model.files import (
     DATE_US_MAX,
+    Attributes,
     File,
     Name,
     as_file,
@@ -77,7 +77,7 @@ from fileserver.store.tables.kept.version_table import FileChange
 from fileserver.store.tables.multipart_table import unused_growth_of
 
 EXPIRED_AT_ONCE: Final = 250
-"""Files that expire in one step, which takes about 2 ms."""
+"""Files that expire in one step, which takes about 2 ms under a retention rule."""
 _SEARCHED_AT_ONCE: Final = 5000
 _LARGE_TABLES: Final = ("table", "kept", "history", "multipart", "clients")
 
@@ -239,24 +239,38 @@ class Store(State):
             self._keep_expiring(files)
         last_deadline_us, _, _ = self.table.deadlines[files - 1]
         self.date_us = self.dates.date_batch(last_deadline_us, 0, self.date_us)
-        for name, file in self.table.expire(files):
-            self.history.add_replaced(name, file)
-            self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
+        self.history.add_expiries(self.table.expire(files))
         self.version += files
         trimming.trim(self.history, self.clock_us)
 
     def _keep_expiring(self, files: int) -> None:
-        for version, (deadline_us, _, name) in enumerate(self.table.deadlines[:files], self.version + 1):
+        deadlines, _, names = zip(*self.table.deadlines[:files], strict=True)
+        for at in self.kept.rules.covered(names):
+            name = names[at]
+            deadline_us = deadlines[at]
+            version = self.version + 1 + at
             if self.dates.date_us:
                 date_us = self.dates.date_batch(deadline_us, 0, self.date_us)
             else:
                 date_us = min(self.date_us + deadline_us - self.dated_clock_us, DATE_US_MAX)
             file = self.table.get(name)
             assert file is not None, "only files have deadlines"
-            change = FileChange(name, file, None, version, version, date_us, deadline_us)
+            attributes: Attributes = ()
             if self.cluster_version >= VERSION_7:
-                change = change._replace(tombstone_attributes=tombstones.after_expiry(file, date_us))
-            self.kept.record(change._replace(old_unused_bytes=self.table.unused.get(name, 0)))
+                attributes = tombstones.after_expiry(file, date_us)
+            unused_bytes = self.table.unused.get(name, 0)
+            change = FileChange(
+                name,
+                file,
+                None,
+                version,
+                version,
+                date_us,
+                deadline_us,
+                old_unused_bytes=unused_bytes,
+                tombstone_attributes=attributes,
+            )
+            self.kept.record(change)
 
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""

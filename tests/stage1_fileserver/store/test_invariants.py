@@ -113,7 +113,7 @@ def omit(monkeypatch, owner, method, statement):
     [
         (FileTable, "put", "self.deadlines.remove", "the files' deadlines"),
         (FileTable, "put_all", "self.content_bytes +=", "the bytes of all files"),
-        (FileTable, "remove", "self.by_path.remove", "the path index"),
+        (FileTable, "_take_out", "self.by_path.remove", "the path index"),
         (QuotaTable, "add", "quota.used_files +=", "the files of the quota b'd/'"),
         (History, "add_writes", "self.slots_bytes +=", "the bytes of the history's slots"),
         (LineageTable, "_count", "self.edited_bytes +=", "the bytes of edited lineages"),

@@ -19,7 +19,6 @@ from typing import Final
 from zlib import crc32
 
 import attrs
-from sortedcontainers import SortedList
 
 from fileserver.model.contents import PIECE_BYTES, Content, memory_of, slice_of
 from fileserver.model.files import (
@@ -40,6 +39,7 @@ from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import LONG_ROPE_PIECES, Layout
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.meter import Work
+from fileserver.store.tables.files.deadlines import Deadlines
 from fileserver.store.tables.files.path_index import PathIndex
 from fileserver.store.tables.files.sorted_names import SortedNames
 from fileserver.store.tables.files.views import PathView, StoreView
@@ -118,7 +118,7 @@ class FileTable:
     names: SortedNames = attrs.field(factory=SortedNames, init=False)
     by_path: PathIndex = attrs.field(init=False)
     """The names in the order of listings. Snapshots and checkpoints have the order of names, as in earlier releases."""
-    deadlines: SortedList = attrs.field(factory=SortedList, init=False)
+    deadlines: Deadlines = attrs.field(factory=Deadlines, init=False)
     """A tuple (deadline in microseconds, version, name) for each file that expires."""
     may_expire: bool = attrs.field(default=False, init=False)
     """Whether there are `deadlines`. Every batch asks, and this is faster."""
@@ -225,7 +225,7 @@ class FileTable:
             self.may_expire = bool(deadline_us or self.deadlines)
             self.digest += fingerprint(0, deadline_us - old_deadline_us)
         if self.quotas.by_prefix:
-            added_files = bool(version) - bool(old_version)  # `NO_FILE` has the version 0.
+            added_files = int(old is NO_FILE)
             self.quotas.add(name, size - old_size, added_files)
         self.content_bytes += size - old_size
         if size > PIECE_BYTES or old_size > PIECE_BYTES:
@@ -366,13 +366,37 @@ class FileTable:
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
-        self.put(name, NO_FILE)
-        del self.files[name]
+        version, deadline_us, *_ = self._take_out(name)
+        if deadline_us:
+            self.deadlines.remove((deadline_us, version, name))
+            self.may_expire = bool(self.deadlines)
+
+    def _take_out(self, name: Name) -> StoredFile:
+        """Remove a file from everything but `deadlines`, and return it."""
+        file = self.files.shards[hash(name) % SHARDS].pop(name)
+        version, deadline_us, size, content, attributes, _, origin = file
         self.names.remove(name)
         self.by_path.remove(name)
-        assert self.content_bytes >= 0, "the total is a sum of sizes"
         for view in self.views:
+            view.save(name, file)
             view.name_removed(name)
+        self.digest -= fingerprint(version, deadline_us)
+        self.content_bytes -= size
+        assert self.content_bytes >= 0, "the total is a sum of sizes"
+        if self.quotas.by_prefix:
+            self.quotas.add(name, -size, -1)
+        if size > PIECE_BYTES:
+            self.large_bytes -= size
+        if type(content) is tuple or size > LOOSE_BYTES_MAX:
+            self._count_rope(content, size, -1)
+            self.sealable.note(name, b"")
+            if name in self.layouts:
+                self.set_layout(name, None)
+        if attributes:
+            self._replace_attributes(name, attributes, ())
+        if origin:
+            self._replace_origin(name, origin, ())
+        return file
 
     # Quotas
 
@@ -431,12 +455,11 @@ class FileTable:
                     return int(deadline_us)
         return 0
 
-    def expire(self, files: int) -> list[tuple[Name, File]]:
+    def expire(self, files: int) -> list[tuple[Name, StoredFile]]:
         """Remove the files that expire first, and return them in this order."""
-        due = [(name, as_file(self.files[name])) for _, _, name in self.deadlines[:files]]
-        for name, _ in due:
-            self.remove(name)
-        return due
+        due = self.deadlines.pop_first(files)
+        self.may_expire = bool(self.deadlines)
+        return [(name, self._take_out(name)) for _, _, name in due]
 
     # Snapshots
 

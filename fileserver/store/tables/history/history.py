@@ -16,20 +16,21 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from copy import copy
-from typing import Final
+from operator import itemgetter
+from typing import Final, TypeAlias
 
 import attrs
 
 from fileserver.model.contents import PIECE_BYTES, Content, is_small, pieces_of
 from fileserver.model.events import EventKind
-from fileserver.model.files import VERSION_MAX, Attributes, File, Name
+from fileserver.model.files import VERSION_MAX, Attributes, File, Name, StoredFile
 from fileserver.store.tables.history.change_log import ChangeLog
 from fileserver.store.tables.history.lineages import PIECE_BYTES_MIN, Lineage, LineageTable
 from fileserver.store.tables.history.name_index import NameIndex
 from fileserver.store.tables.history.replaced import WRITES_MAX, ReplacedTable
-from fileserver.store.tables.history.slots import CHANGE_BYTES, OneChange, Slot, StoredSlot
+from fileserver.store.tables.history.slots import CHANGE_BYTES, OneChange, Slot, StoredSlot, removal_slots
 from fileserver.store.tables.history.transaction_bounds import TransactionBounds
 
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
@@ -41,6 +42,10 @@ EDITED_SHARE: Final = 8
 ALL_VERSIONS: Final = range(VERSION_MAX)
 _WRITE: Final = int(EventKind.WRITE)
 _APPEND: Final = int(EventKind.APPEND)
+_Held: TypeAlias = tuple[int, Content | None, int, int, Attributes]
+"""The version, content, size, date and attributes of a replaced file."""
+_NOTHING_HELD: Final[_Held] = 0, None, 0, 0, ()
+_deadline_in: Final = itemgetter(File._fields.index("deadline_us"))
 
 
 @attrs.define(eq=False, repr=False)
@@ -83,18 +88,22 @@ class History(ChangeLog):
 
     def add_replaced(self, name: Name, old: File, lineage: int = 0) -> None:
         """Note that the next change replaces or removes a file. ``lineage`` is from `detach`, for a move."""
-        if not (lineage or self._fits(old.size)):
-            return
-        content = old.content
-        size = old.size
-        if lineage or not (type(content) is bytes or is_small(content)):
-            if not lineage:
-                lineage = self.lineages.of_file(name, content, size, self.next_version)
-            self.lineages.refer_to(lineage, self.next_version)
-            self.replaced.in_lineages[self.next_version] = lineage, size
-            content = b""
-            size = 0
-        self.replaced.add((old.version,), (content,), size, (old.modified_us,), (old.attributes,))
+        if self.limit_bytes:
+            version, content, size, modified_us, attributes = self._hold(name, old, self.next_version, lineage)
+            self.replaced.add((version,), (content,), size, (modified_us,), (attributes,))
+
+    def _hold(self, name: Name, old: StoredFile, change: int, lineage: int = 0) -> _Held:
+        """Return what `replaced` records of the file that a change replaces. Large content goes into a lineage."""
+        version, _, size, content, attributes, modified_us, _ = old
+        if not lineage:
+            if not self._fits(size):
+                return _NOTHING_HELD
+            if type(content) is bytes or is_small(content):
+                return version, content, size, modified_us, attributes
+            lineage = self.lineages.of_file(name, content, size, change)
+        self.lineages.refer_to(lineage, change)
+        self.replaced.in_lineages[change] = lineage, size
+        return version, b"", 0, modified_us, attributes
 
     def add_writes(
         self,
@@ -201,8 +210,30 @@ class History(ChangeLog):
 
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
         """Add a deletion or an expiry."""
-        self._end_lineage(name)
-        self._add(OneChange(name, int(kind), clock_us, client, content=b""))
+        self._add_removals(kind, (name,), (clock_us,), client)
+
+    def add_expiries(self, expired: Sequence[tuple[Name, StoredFile]]) -> None:
+        """Add the expiries of different files, together with the versions that they remove."""
+        for start in range(0, len(expired), WRITES_MAX):
+            names, files = zip(*expired[start : start + WRITES_MAX], strict=True)
+            if self.limit_bytes:
+                changes = range(self.next_version, self.next_version + len(names))
+                held = map(self._hold, names, files, changes)
+                versions, contents, sizes, dates, attributes = zip(*held, strict=True)
+                self.replaced.add(versions, contents, sum(sizes), dates, attributes)
+            self._add_removals(EventKind.EXPIRE, names, map(_deadline_in, files), b"")
+
+    def _add_removals(self, kind: EventKind, names: Sequence[Name], clocks: Iterable[int], client: bytes) -> None:
+        for name in filter(self.lineages.current.__contains__, names):
+            self._end_lineage(name)
+        end = self.next_version + len(names)
+        if self.limit_bytes:
+            slots, charged_bytes = removal_slots(kind, names, clocks, client)
+            self.stored_slots += slots
+            self.starts += range(self.next_version, end)
+            self.slots_bytes += charged_bytes
+            self.replaced.fill(end)
+        self.next_version = end
 
     def _add(self, change: OneChange) -> None:
         if self.limit_bytes:

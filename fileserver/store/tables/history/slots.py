@@ -6,6 +6,7 @@ names back. Both kinds of slot have the same methods, in which ``at`` counts fro
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
@@ -119,3 +120,17 @@ StoredSlot: TypeAlias = tuple[Any, ...]
 def as_slot(stored: StoredSlot) -> Slot:
     """Return a stored slot with named fields."""
     return tuple.__new__(WriteRun, stored) if type(stored[0]) is tuple else tuple.__new__(OneChange, stored)
+
+
+def removal_slots(
+    kind: EventKind, names: Sequence[Name], clocks: Iterable[int], client: bytes
+) -> tuple[list[StoredSlot], int]:
+    """Return a stored `OneChange` for each of some deletions or expiries, and what these slots cost together."""
+    number = int(kind)
+    slots: list[StoredSlot] = []
+    charged_bytes = CHANGE_BYTES * len(names)
+    for name, clock_us in zip(names, clocks, strict=True):
+        slots.append((name, number, clock_us, client, 0, 0, 0, b"", 0))
+        if len(name) > SHORT_NAME_BYTES_MAX:
+            charged_bytes += len(name) - SHORT_NAME_BYTES_MAX
+    return slots, charged_bytes
