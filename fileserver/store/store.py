@@ -40,7 +40,6 @@ from fileserver.model.commands import Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import (
     DATE_US_MAX,
-    Attributes,
     File,
     Name,
     as_file,
@@ -73,7 +72,7 @@ from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.trimming import TRIMMED_AT_ONCE
 from fileserver.store.tables.imports import last_skipped_version
-from fileserver.store.tables.kept.version_table import FileChange
+from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.multipart_table import unused_growth_of
 
 EXPIRED_AT_ONCE: Final = 250
@@ -255,21 +254,10 @@ class Store(State):
                 date_us = min(self.date_us + deadline_us - self.dated_clock_us, DATE_US_MAX)
             file = self.table.get(name)
             assert file is not None, "only files have deadlines"
-            attributes: Attributes = ()
+            change = FileChange(name, file, None, version, version, date_us, deadline_us)
+            change.old_unused_bytes = self.table.unused.get(name, 0)
             if self.cluster_version >= VERSION_7:
-                attributes = tombstones.after_expiry(file, date_us)
-            unused_bytes = self.table.unused.get(name, 0)
-            change = FileChange(
-                name,
-                file,
-                None,
-                version,
-                version,
-                date_us,
-                deadline_us,
-                old_unused_bytes=unused_bytes,
-                tombstone_attributes=attributes,
-            )
+                change.tombstone_attributes = tombstones.after_expiry(file, date_us)
             self.kept.record(change)
 
     def upgrade(self, cluster_version: int) -> None:

@@ -21,7 +21,7 @@ from fileserver.store.content.undo import Range, undo_record
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
-from fileserver.store.tables.kept.version_table import FileChange
+from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.multipart_table import UploadChange, growth_of, unused_growth_of
 
 # Looking up a member of an enum takes as long as two calls.
@@ -153,13 +153,13 @@ class Commit:
                 effect.name, old, new, version, *common, effect.kind is APPEND, _unused_in(effect.old_layout)
             )
             if new is None and old is not None and state.cluster_version >= VERSION_7:
-                change = change._replace(tombstone_attributes=tombstones.after_deletion(old, state.clock_us))
+                change.tombstone_attributes = tombstones.after_deletion(old, state.clock_us)
             if source and source.is_moved and state.cluster_version >= VERSION_4:
                 if source.name != effect.name:
                     renames[version] = source
                 elif old and new and old.identity == new.identity:  # Even an equal copy is a new file.
-                    only_times = without_times(old.attributes) == without_times(new.attributes)
-                    change = change._replace(is_append=True, only_times=only_times)
+                    change.only_times = without_times(old.attributes) == without_times(new.attributes)
+                    change.is_append = True
             if old and effect.edited:
                 earlier = changes.pop(old.version, None)
                 renames.pop(old.version, None)  # The content under the new name differs now.
@@ -167,7 +167,7 @@ class Commit:
                 edits[version] = None if own is None else [*own, effect]
                 if earlier is not None:
                     is_append = earlier.is_append and change.is_append
-                    change = earlier._replace(new=new, version=version, is_append=is_append, only_times=False)
+                    change = attrs.evolve(earlier, new=new, version=version, is_append=is_append, only_times=False)
             changes[version] = change
         if edits:
             yield from self._add_undo_records(changes, edits)
@@ -186,7 +186,7 @@ class Commit:
             if own is not None:
                 if count > 1:
                     meter.check_budget()
-                changes[version] = self._with_undo(changes[version], own)
+                self._add_undo_record(changes[version], own)
 
     def _with_renames(self, changes: dict[int, FileChange], renames: dict[int, SharedFile]) -> Work[list[FileChange]]:
         """Mark the changes whose old content is charged under its new name."""
@@ -197,17 +197,16 @@ class Commit:
                 yield
             if state.kept.can_pass_charge(source.name, changes[version].name):
                 renamed.add(source.file.version)
-        return [
-            change._replace(is_renamed=True) if change.old and change.old.version in renamed else change
-            for change in changes.values()
-        ]
+        for change in changes.values():
+            change.is_renamed = change.old is not None and change.old.version in renamed
+        return [*changes.values()]
 
-    def _with_undo(self, change: FileChange, edits: list[Effect]) -> FileChange:
+    def _add_undo_record(self, change: FileChange, edits: list[Effect]) -> None:
         name = change.name
         old = change.old
         kept = self._state.kept
         if old is None or change.is_append or not kept.rules.in_force(name) or not kept.takes_record(name):
-            return change
+            return
         layout = edits[0].old_layout
         if layout is None or layout.content is not old.content:  # The change began with an append.
             layout = Layout.of(old.content)
@@ -215,7 +214,8 @@ class Commit:
         self._state.meter.charge(_STEPS_PER_UNDO_PIECE * len(pieces_of(undo or ())))
         if edits[0].old and edits[0].old.version != old.version:  # Charges mustn't depend on a cached layout.
             self._state.meter.charge(STEPS_PER_PIECE * len(layout.pieces))
-        return change._replace(undo=undo, freed_bytes=sum(edit.freed_bytes for edit in edits))
+        change.undo = undo
+        change.freed_bytes = sum(edit.freed_bytes for edit in edits)
 
     # The history and the table
 

@@ -346,7 +346,7 @@ def _remove_if_due(name: Name, version: int, state: State, due: Due) -> None:
         place, row = found
         is_first = row.flags & TOMBSTONE != 0 and index.last_before(place, name) is None
         if version in (row.id, row.version) and due.removes(row, is_first=is_first):
-            state.kept.remove_at(place, row)
+            state.kept.remove_at(place)
 
 
 # Backups

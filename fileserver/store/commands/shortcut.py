@@ -16,7 +16,7 @@ from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Work
 from fileserver.store.state import State
-from fileserver.store.tables.kept.version_table import FileChange
+from fileserver.store.tables.kept.file_change import FileChange
 
 
 def write_all(state: State, writes: Writes) -> Work[range | None]:

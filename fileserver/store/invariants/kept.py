@@ -70,6 +70,7 @@ def _check_renamed(table: VersionTable) -> None:
             renamed.setdefault(row.file().identity, []).append((row.id, row.name))
     in_order = {identity: sorted(keys) for identity, keys in renamed.items()}
     require_same_entries("the index of renamed versions", table._renamed.by_identity, in_order)
+    require_equal("the number of renamed versions", table._renamed.versions, sum(map(len, renamed.values())))
 
 
 def _check_rules(rules: RuleTable) -> None:

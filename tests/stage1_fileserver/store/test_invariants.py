@@ -117,7 +117,7 @@ def omit(monkeypatch, owner, method, statement):
         (QuotaTable, "add", "quota.used_files +=", "the files of the quota b'd/'"),
         (History, "add_writes", "self.slots_bytes +=", "the bytes of the history's slots"),
         (LineageTable, "_count", "self.edited_bytes +=", "the bytes of edited lineages"),
-        (VersionTable, "_count", "self.charged_bytes +=", "the charged bytes of kept versions"),
+        (VersionTable, "_count_kept", "self.charged_bytes +=", "the charged bytes of kept versions"),
         (MultipartTable, "apply", "self.deadlines.remove", "the uploads' deadlines"),
         (StagingTable, "take", "self.deadlines.pop", "the stagings with deadlines"),
         (LockTable, "put_lease", "self._count(lease, -1)", "the leases' deadlines"),

@@ -101,7 +101,7 @@ from fileserver.store.store import Store
 from fileserver.store.tables import lock_table
 from fileserver.store.tables import staging_table as uploads
 from fileserver.store.tables.files import file_table
-from fileserver.store.tables.kept import rule_table, version_table
+from fileserver.store.tables.kept import file_change, rule_table, version_table
 from raftnode.sessions import entries, replica
 from raftnode.sessions.entries import BadEntry
 from raftnode.sessions.replica import Replica
@@ -221,7 +221,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
 
 _HANDLERS: Final = (handlers, admin_handlers, file_handlers, memcached_handlers, upload_handlers)
 _STORE: Final = (store, executor, shortcut, *_HANDLERS, changes, commit, writes, uploads, file_table)
-_KEPT: Final = (kept_handlers, due, past, rule_table, version_table)
+_KEPT: Final = (kept_handlers, due, past, file_change, rule_table, version_table)
 
 # ------------------------------------------------------------------------------------------- commands
 

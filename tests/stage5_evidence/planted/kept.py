@@ -11,9 +11,10 @@ import attrs
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.queries.due import Due
 from fileserver.store.queries.past import Past
+from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.kept.rule_table import RuleTable
-from fileserver.store.tables.kept.version_table import FileChange, VersionTable
+from fileserver.store.tables.kept.version_table import VersionTable
 from fileserver.store.tables.purges import Purges
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 

@@ -9,7 +9,7 @@ from fileserver.model.files import Name
 from fileserver.model.users import Author
 from fileserver.server.service.uploads.piece_queue import FileCommand
 from fileserver.store.store import Store
-from fileserver.store.tables.kept.version_table import FileChange
+from fileserver.store.tables.kept.file_change import FileChange
 
 
 def is_denied(store: Store, author: Author | None, command: FileCommand) -> bool:

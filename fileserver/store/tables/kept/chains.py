@@ -24,11 +24,13 @@ class Chains:
     def weight(self, name: Name, index: RowIndex) -> int:
         """Return the total weight of a file's chain."""
         if name in self.by_name:
-            return self.by_name[name][1]
+            _, weight = self.by_name[name]
+            return weight
         whole = index.rows_of(name, mask=HAS_CONTENT, reverse=True)
         after = next((row.id for row in whole if row.flags & KEPT), 0)
         records, _ = index.contents_of(name, after, VERSION_MAX, EDITED)
-        if weight := sum(map(weight_of, records)):
+        weight = sum(map(weight_of, records))
+        if weight:
             self.by_name[name] = after, weight
         return weight
 
@@ -37,7 +39,11 @@ class Chains:
         after, weight = self.by_name[row.name]
         if row.id < after or not row.flags & (EDITED | HAS_CONTENT):
             return
-        if row.flags & EDITED and (weight := weight + sign * weight_of(row.content)):
+        if row.flags & EDITED:
+            weight += sign * weight_of(row.content)
+        else:
+            weight = 0  # A whole version moves the start of the chain, so it has to be weighed again.
+        if weight:
             self.by_name[row.name] = after, weight
         else:
             del self.by_name[row.name]

@@ -34,7 +34,8 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
     *words, client = details.split(b",", _NUMBERS)
     numbers = [*map(int, words)]
     flags, row_id, since, since_us, until, until_us, age_us, size = numbers
-    if is_uncharged := size > 0 and flags & ~NULL == KEPT | HAS_CONTENT | _UNCHARGED:
+    is_uncharged = size > 0 and flags & ~NULL == KEPT | HAS_CONTENT | _UNCHARGED
+    if is_uncharged:
         flags &= ~_UNCHARGED
     if (
         flags & ~NULL not in _KINDS
@@ -43,11 +44,13 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
         or len(client) > USER_BYTES_MAX
     ):
         raise ValueError("the details of a version are out of range")
-    charged_bytes = (
-        size_of(file.content) + unused_bytes(pieces_of(file.content)) if flags & KEPT and not is_uncharged else 0
-    )
-    later = until, until_us, clock_us - age_us if until else 0, size, file.modified_us if flags & KEPT else 0
-    row = Row(name, flags, row_id, file.version, since, since_us, *later, charged_bytes, client=client)
+    charged_bytes = 0
+    if flags & KEPT and not is_uncharged:
+        charged_bytes = size_of(file.content) + unused_bytes(pieces_of(file.content))
+    until_clock_us = clock_us - age_us if until else 0
+    modified_us = file.modified_us if flags & KEPT else 0
+    times = since, since_us, until, until_us, until_clock_us
+    row = Row(name, flags, row_id, file.version, *times, size, modified_us, charged_bytes, client=client)
     return row._replace(content=file.content, attributes=file.attributes, origin=file.origin)
 
 
@@ -95,7 +98,9 @@ class DumpView:
         files: list[tuple[Name, File]] = []
         for row in self._rows:
             age_us = max(self._clock_us - row.until_clock_us, 0) if row.until else 0
-            flags = row.flags | (_UNCHARGED if self._with_origins and is_charged_elsewhere(row) else 0)
+            flags = row.flags
+            if self._with_origins and is_charged_elsewhere(row):
+                flags |= _UNCHARGED
             numbers = flags, row.id, row.since, row.since_us, row.until, row.until_us, age_us, row.size
             name = row.name + SEPARATOR + b"%d," * _NUMBERS % numbers + row.client
             size = row.size if row.flags & HAS_CONTENT else size_of(row.content)
@@ -114,4 +119,6 @@ class DumpView:
 def next_of_both(view: StoreView, kept: DumpView, limit: int, limit_bytes: int) -> list[tuple[Name, File]] | None:
     """Return the next files, and after them the rows; None at the end. A slice of only newer files is empty."""
     files = [] if view.closed else view.step(limit, limit_bytes)
-    return (kept.next_slice(limit, limit_bytes) or None) if view.closed else files
+    if view.closed:  # The step may have closed it.
+        return kept.next_slice(limit, limit_bytes) or None
+    return files

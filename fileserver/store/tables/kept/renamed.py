@@ -15,16 +15,20 @@ from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.sharded_dict import ShardedDict
 
 
-@attrs.frozen(eq=False)
+@attrs.define(eq=False)
 class RenamedVersions:
     """An index that follows from the rows alone, so snapshots don't have it."""
 
     by_identity: ShardedDict[int, list[tuple[int, Name]]] = attrs.Factory(ShardedDict)
     """The ids and names, oldest first."""
+    versions: int = 0
+    """How many there are. Every removal asks, and `by_identity` would go through all of its shards."""
 
     def count(self, row: Row, sign: int) -> None:
-        """Add a row if the sign is positive, or else remove it."""
-        identity, key = row.file().identity, (row.id, row.name)
+        """Add a row (1), or remove it (-1)."""
+        self.versions += sign
+        identity = row.file().identity
+        key = row.id, row.name
         keys = self.by_identity.setdefault(identity, [])
         if sign > 0:
             insort(keys, key)

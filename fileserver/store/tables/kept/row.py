@@ -71,5 +71,7 @@ class Row(NamedTuple):
 
 NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))
 """The fields of a row that take eight bytes each."""
+OTHERS: Final = slice(NUMBERS.stop, None)
+"""The fields after them, which are objects."""
 as_row: Final[Callable[[tuple[Any, ...]], Row]] = partial(tuple.__new__, Row)
 """Make a row of all its fields, twice as fast as ``Row(*fields)``."""

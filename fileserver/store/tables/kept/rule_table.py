@@ -27,8 +27,14 @@ from fileserver.model.s3.buckets import bucket_of
 NAMES_WITH_GAPS_MAX: Final = 1000
 GAPS_MAX: Final = 8
 """For one file or rule."""
+_FEW_LENGTHS: Final = 2
+"""Trying this many lengths of prefixes is no slower than asking whether any rule covers a name."""
 _Span: TypeAlias = tuple[int, int, int, int]
 """A `Gap` in plain numbers, which is ten times as fast to make: the version and the date of its start and its end."""
+_START: Final = 0
+_START_US: Final = 1
+_END: Final = 2
+_END_US: Final = 3
 
 
 def _as_gaps(spans: Iterable[_Span]) -> list[Gap]:
@@ -37,8 +43,15 @@ def _as_gaps(spans: Iterable[_Span]) -> list[Gap]:
 
 def _joined(left: _Span, right: _Span) -> _Span:
     """Return the gap that includes two, which are in order. This is three times as fast as ``min`` and ``max``."""
-    first, last = left if left[1] < right[1] else right, left if left[3] > right[3] else right
-    return left[0], first[1], (left if left[2] > right[2] else right)[2], last[3]
+    start, start_us, end, end_us = left
+    _, right_start_us, right_end, right_end_us = right
+    if right_start_us < start_us:
+        start_us = right_start_us
+    if right_end > end:
+        end = right_end
+    if right_end_us > end_us:
+        end_us = right_end_us
+    return start, start_us, end, end_us
 
 
 def _with_gaps(old: tuple[_Span, ...], new: tuple[_Span, ...]) -> tuple[_Span, ...]:
@@ -46,14 +59,22 @@ def _with_gaps(old: tuple[_Span, ...], new: tuple[_Span, ...]) -> tuple[_Span, .
 
     Those that are closest by date are joined, so that a burst of removals today can't hide last week.
     """
-    if len(new) == 1 and old and old[-1][0] <= new[0][0] <= old[-1][2]:  # Nearly every removal continues the last gap.
-        return (*old[:-1], _joined(old[-1], new[0]))
+    if len(new) == 1 and old:
+        last = old[-1]
+        (gap,) = new
+        if last[_START] <= gap[_START] <= last[_END]:  # Nearly every removal continues the last gap.
+            return (*old[:-1], _joined(last, gap))
     gaps: list[_Span] = []
     for gap in sorted(old + new):
-        gaps.append(_joined(gaps.pop(), gap) if gaps and gap[0] <= gaps[-1][2] else gap)
+        if gaps and gap[_START] <= gaps[-1][_END]:
+            gaps[-1] = _joined(gaps[-1], gap)
+        else:
+            gaps.append(gap)
     while len(gaps) > GAPS_MAX:
-        _, at = min([(right[1] - left[3], -at) for at, (left, right) in enumerate(pairwise(gaps))])
-        gaps[-at : 2 - at] = [_joined(gaps[-at], gaps[1 - at])]
+        distances_us = [right[_START_US] - left[_END_US] for left, right in pairwise(gaps)]
+        latest_first = reversed(range(len(distances_us)))
+        at = min(latest_first, key=distances_us.__getitem__)
+        gaps[at : at + 2] = [_joined(gaps[at], gaps[at + 1])]
     return tuple(gaps)
 
 
@@ -80,10 +101,8 @@ class RuleTable:
     def rule_set(self) -> RuleSet:
         """Return everything, in an order that is the same on all servers."""
         rules = [*map(self.by_prefix.__getitem__, self._prefixes)]
-        gaps, rule_gaps = (
-            [(name, gap) for name, own in each for gap in _as_gaps(own)]
-            for each in (self._gaps.items(), sorted(self._rule_gaps.items()))
-        )
+        gaps = [(name, gap) for name, own in self._gaps.items() for gap in _as_gaps(own)]
+        rule_gaps = [(prefix, gap) for prefix, own in sorted(self._rule_gaps.items()) for gap in _as_gaps(own)]
         return RuleSet(rules, dict(sorted(self.lifecycles.items())), gaps, rule_gaps)
 
     def load(self, rule_set: RuleSet) -> None:
@@ -126,7 +145,9 @@ class RuleTable:
 
     def in_force(self, name: Name) -> KeepRule | None:
         """Return the rule for the next change of a file."""
-        return rule_in_force(self.by_prefix, self._lengths, name) if self._is_covered(name) else None
+        if len(self._lengths) > _FEW_LENGTHS and not self._is_covered(name):
+            return None
+        return rule_in_force(self.by_prefix, self._lengths, name)
 
     def limiting(self, name: Name, until: int) -> KeepRule | None:
         """Return the rule whose limits apply to what the change ``until`` has replaced.
@@ -134,13 +155,15 @@ class RuleTable:
         An ended rule still counts for what it has kept. Otherwise ending it would expose that to a shorter rule.
         """
         for length in self._lengths:
-            if (rule := self.by_prefix.get(name[:length])) and (until <= rule.ended or rule.state):
+            rule = self.by_prefix.get(name[:length])
+            if rule is not None and (until <= rule.ended or rule.state):
                 return rule
         return None
 
     def lifecycle_of(self, name: Name) -> Sequence[LifecycleRule]:
         """Return the lifecycle rules of a file's bucket whose prefix matches the file."""
-        if (rules := self.lifecycles.get(bucket_of(name), ())) is not self._last_lifecycle.rules:
+        rules = self.lifecycles.get(bucket_of(name), ())
+        if rules is not self._last_lifecycle.rules:
             self._last_lifecycle = LifecycleIndex(rules)
         return self._last_lifecycle.matching(key_of(name))
 
@@ -216,8 +239,9 @@ class RuleTable:
     def add_gap(self, name: Name, span: _Span) -> None:
         """Note that a file isn't known for some time."""
         gaps = self._gaps
-        if span[0] < span[2]:
-            gaps[name] = _with_gaps(old, (span,)) if (old := gaps.pop(name, None)) else (span,)
+        if span[_START] < span[_END]:
+            old = gaps.pop(name, None)
+            gaps[name] = _with_gaps(old, (span,)) if old else (span,)
         if len(gaps) > NAMES_WITH_GAPS_MAX:
             self._add_to_rule(*gaps.popitem(last=False))
 

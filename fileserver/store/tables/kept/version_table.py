@@ -24,11 +24,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final
 
 import attrs
 
-from fileserver.model.contents import Content, memory_of, pieces_of, size_of, slice_from_end, unused_bytes
+from fileserver.model.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Instant, KeepRule, RuleState
 from fileserver.model.names import path_ranges, stem_of
@@ -38,8 +38,21 @@ from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.content.undo import rebuilt
 from fileserver.store.meter import Meter
 from fileserver.store.tables.kept.chains import Chains
+from fileserver.store.tables.kept.file_change import FileChange
+from fileserver.store.tables.kept.leaf import CHARGED_BYTES, ID, OTHERS_WIDTH, SIZE, UNTIL, VERSION, WIDTH, Leaf
 from fileserver.store.tables.kept.renamed import RenamedVersions
-from fileserver.store.tables.kept.row import BARE, CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, TOMBSTONE, Row, as_row
+from fileserver.store.tables.kept.row import (
+    BARE,
+    CURRENT,
+    EDITED,
+    HAS_CONTENT,
+    KEPT,
+    NULL,
+    NUMBERS,
+    OTHERS,
+    TOMBSTONE,
+    Row,
+)
 from fileserver.store.tables.kept.row_index import Place, RowIndex
 from fileserver.store.tables.kept.rule_table import RuleTable
 from fileserver.store.tables.quota_table import QuotaTable
@@ -47,43 +60,13 @@ from fileserver.store.tables.quota_table import QuotaTable
 _ENDED: Final = RuleState.ENDED
 _KEEPING: Final = RuleState.KEEPING
 """Looking up a member of an enum takes as long as two calls."""
+_WHOLE: Final = KEPT | HAS_CONTENT
 _WITHOUT_CONTENT: Final = bytes(flags for flags in range(256) if not flags & HAS_CONTENT)
 RECORDS_MAX: Final = 4096
 """The most undo records in a row. Reading the oldest of these versions goes through all."""
 RANGES_MAX: Final = 8192
 """Since cluster version 4, records in a row also end at this many ranges, so that a revert fits into one budget."""
 _ROWS_PER_STEP: Final = 4
-
-
-class FileChange(NamedTuple):
-    """One change of one file."""
-
-    name: Name
-    old: File | None
-    new: File | None
-    version: int
-    since: int
-    """The first version of its transaction."""
-    date_us: int
-    clock_us: int
-    client: bytes = b""
-    is_append: bool = False
-    old_unused_bytes: int = 0
-    undo: Content | None = None
-    """Set if patches have kept some of the old content."""
-    freed_bytes: int = 0
-    """What only undo records hold of blobs from now on, beside their own bytes."""
-    is_renamed: bool = False
-    """Whether the old content is charged under another name from now on."""
-    only_times: bool = False
-    tombstone_attributes: Attributes = ()
-
-    @property
-    def kept_bytes(self) -> int:
-        """What keeping the old version is charged."""
-        if self.undo is not None:
-            return size_of(self.undo) + self.freed_bytes
-        return 0 if self.is_append or self.is_renamed or self.old is None else self.old.size + self.old_unused_bytes
 
 
 def _memory_of(content: Content) -> int:
@@ -108,13 +91,20 @@ class VersionTable:
     """The memory that the content takes beside its blobs."""
     sealable: SealableIndex[tuple[Name, int]] = attrs.field(factory=SealableIndex, init=False)
     """The kept versions, by name and id."""
-    digest: int = attrs.field(default=0, init=False)
+    _sum_of_flags: int = attrs.field(default=0, init=False)
+    _sum_of_versions: int = attrs.field(default=0, init=False)
+    _sum_of_untils: int = attrs.field(default=0, init=False)
     removed: int = attrs.field(default=0, init=False)
     """How many rows this server has removed since it loaded the store."""
     _chains: Chains = attrs.field(factory=Chains, init=False)
     _renamed: RenamedVersions = attrs.field(factory=RenamedVersions, init=False)
 
     # Reading
+
+    @property
+    def digest(self) -> int:
+        """What the rows add to the hash of the state."""
+        return self._sum_of_flags + (self._sum_of_versions << 8) + (self._sum_of_untils << 72)
 
     def find(self, name: Name, version: int) -> Row | None:
         """Return the row with this version or id."""
@@ -132,7 +122,8 @@ class VersionTable:
 
     def range_of(self, row: Row, start: int, end: int) -> Content:
         """Return the bytes of a kept version from ``start`` to ``end``, as far as it has them."""
-        if start >= (end := min(end, row.size)):
+        end = min(end, row.size)
+        if start >= end:
             return b""
         holder = self.index.next_of(row.name, row.id, HAS_CONTENT)
         assert holder is not None, "see the invariants"
@@ -182,139 +173,241 @@ class VersionTable:
         """Yield what `record` would add to the quotas, or a little more."""
         seen = set()
         for change in changes:
-            name, old, rule = change.name, change.old, self.rules.in_force(change.name)
+            name = change.name
+            old = change.old
+            rule = self.rules.in_force(name)
             if old is None and change.new is None:
                 yield name, 0, 1
             if rule is None or old is None or change.only_times:
                 continue
             if rule.state is not _KEEPING and not self._keeps(rule, self.index.row_of(name, old)):
                 continue
-            yield name, change.kept_bytes, 1
+            yield name, change.kept_bytes(), 1
             # A file that has all the versions that its rule allows can be replaced even if the quota is used up.
-            if rule.versions and name not in seen and (oldest := self._oldest_beyond(rule, name, rule.versions - 1)):
-                yield name, -oldest[1].charged_bytes, -1
+            if rule.versions and name not in seen:
+                oldest = self._oldest_beyond(rule, name, rule.versions - 1)
+                if oldest is not None:
+                    yield name, -self.index.number_at(oldest, CHARGED_BYTES), -1
             seen.add(name)
 
     def record(self, change: FileChange) -> None:
         """Keep what a change replaces if a rule says so, add the row of the change, and apply the limit of versions."""
-        name, old, new, version, since, date_us, clock_us, client, is_append, _, undo, _, _, only_times, _ = change
-        index, rule = self.index, self.rules.in_force(name)
+        name = change.name
+        rule = self.rules.in_force(name)
         if rule is None:
             return
-        end = index.place_of(name, VERSION_MAX)
-        place, stored = index.last_before(end, name) or (end, None)
-        if stored is not None and stored.flags & CURRENT and (old is None or old.version != stored.version):
-            self.remove(stored)  # The backup from which it was restored lacked its file.
-            self.rules.add_gap(name, (*stored.began, since, date_us))
-            self.record(change)
-            return
-        last = stored if old is None else index.row_after(stored, name, old)
-        is_keeping = rule.state is _KEEPING
-        adds_row = is_keeping or rule.state is RuleState.SUSPENDED
-        rows = []
-        if only_times and last is not None and adds_row:
-            rows, adds_row = [last._replace(version=version)], False
-        elif not is_keeping:
-            last = self._drop_unkept(rule, change, last)
-            end = index.place_of(name, VERSION_MAX)
-            place = end[0], end[1] - 1
-        if last is not None and not rows:
-            name = last.name  # All rows of a file share one object.
-            if last.flags & CURRENT:
-                rows.append(self._completed(last, change))
-            elif not last.until:
-                rows.append(last.ended(since, date_us, clock_us))
-        replaced = stored if rows and last is stored else None
-        if adds_row:
-            flags = (CURRENT if new else TOMBSTONE if old else TOMBSTONE | BARE) | (0 if is_keeping else NULL)
-            row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client, ()))
-            if (is_append or undo is not None) and new is not None and rows and rows[0].flags & KEPT:
-                row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
-            elif new is None and last is None:
-                self.rules.revision += 1  # No version precedes the tombstone.
-            if new is None and change.tombstone_attributes:
-                row = row._replace(attributes=change.tombstone_attributes)
-            rows.append(row)
-        index.splice(end if replaced is None else place, replaced, rows)
-        self._count(replaced, rows)
-        if rule.versions and (oldest := self._oldest_beyond(rule, name, rule.versions)):
-            self._remove_with_tombstone(*oldest)
+        leaf_number = self._add_change(rule, change)
+        if rule.versions:
+            oldest = self._oldest_beyond(rule, name, rule.versions, leaf_number)
+            if oldest is not None:
+                self._remove_with_tombstone(name, oldest)
+
+    def _add_change(self, rule: KeepRule, change: FileChange) -> int:
+        """End the last row of a file, and add the next one to the same leaf. Return the number of that leaf."""
+        name = change.name
+        old = change.old
+        state = rule.state
+        number, leaf, end, has_row = self._open_end(change)
+        missing_row = None
+        if old is not None and not has_row:  # The file is older than its rule.
+            missing_row = self.index.row_of(name, old)
+        follows_row = has_row or old is not None
+        reuses_row = change.only_times and state is not _ENDED
+
+        if state is not _KEEPING and not reuses_row:
+            follows_row = self._drop_unkept(rule, change, missing_row or self.index.last_of(name))
+            number, end = self.index.place_of(name, VERSION_MAX)
+            leaf = self.index.writable(number)
+        if follows_row and missing_row is not None:
+            self._insert(leaf, end, missing_row)
+            end += 1
+
+        if reuses_row:
+            self._replace(leaf, end - 1, leaf.row(end - 1)._replace(version=change.version))
+        else:
+            ended_flags = 0
+            if follows_row:
+                name = leaf.names[end - 1]  # All rows of a file share one object.
+                ended_flags = self._end_row(leaf, end - 1, change)
+            if state is not _ENDED:
+                self._begin_row(leaf, end, name, change, state, ended_flags)
+                if not follows_row and change.new is None:
+                    self.rules.revision += 1  # No version precedes the tombstone.
+        self.index.rebalance(number, end)
+        return number
+
+    def _open_end(self, change: FileChange) -> tuple[int, Leaf, int, bool]:
+        """Return the number of a leaf, the writable leaf, and the position in it after the rows of a changed file.
+
+        Also return whether the last of these rows describes what the change replaces.
+        """
+        name = change.name
+        old = change.old
+        number, end = self.index.place_of(name, VERSION_MAX)
+        leaf = self.index.writable(number)
+        last = end - 1
+        if not end or leaf.names[last] != name:
+            return number, leaf, end, False
+        if old is not None and old.version == leaf.numbers[last * WIDTH + VERSION]:
+            return number, leaf, end, True
+        if not leaf.flags[last] & CURRENT:
+            return number, leaf, end, old is None
+        # The row claims to be current, but the backup from which it was restored lacked its file.
+        orphan = leaf.row(last)
+        self.remove(orphan)
+        self.rules.add_gap(name, (*orphan.began, change.since, change.date_us))
+        return self._open_end(change)
+
+    def _end_row(self, leaf: Leaf, at: int, change: FileChange) -> int:
+        """End a row, which makes a current one a kept version. Return its flags, or 0 if it had ended before."""
+        old_flags = leaf.flags[at]
+        old_until = leaf.numbers[at * WIDTH + UNTIL]
+        if not old_flags & CURRENT:
+            if old_until:
+                return 0
+            self._replace(leaf, at, leaf.row(at).ended(change.since, change.date_us, change.clock_us))
+            return old_flags
+        assert change.old is not None, "the row is that of a current file"
+        flags = old_flags & NULL | KEPT
+        content: Content = b""
+        if change.undo is not None:
+            flags |= EDITED
+            content = change.undo
+        elif not change.is_append:
+            flags |= HAS_CONTENT
+            content = change.old.content
+        charged_bytes = change.kept_bytes()
+        leaf.keep(at, flags, change, content, charged_bytes)
+        self._count_kept(leaf, at, charged_bytes, 1)
+        self._sum_of_flags += flags - old_flags
+        self._sum_of_untils += change.since - old_until
+        return flags
+
+    def _begin_row(
+        self, leaf: Leaf, at: int, name: Name, change: FileChange, state: RuleState, ended_flags: int
+    ) -> None:
+        """Insert the row of a change. ``ended_flags`` are those of the row that it has ended, if any."""
+        new = change.new
+        version = change.version
+        size = 0
+        content: Content = b""
+        attributes: Attributes = ()
+        if new is None:
+            flags = TOMBSTONE
+            attributes = change.tombstone_attributes
+            if change.old is None:
+                flags |= BARE
+                self._quotas.add(name, 0, 1)
+        else:
+            flags = CURRENT
+            if (change.is_append or change.undo is not None) and ended_flags & KEPT:
+                flags |= HAS_CONTENT  # The version before is read from this content.
+                size = new.size
+                content = new.content
+        if state is not _KEEPING:
+            flags |= NULL
+        numbers = version, version, change.since, change.date_us, 0, 0, 0, size, 0, 0
+        leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()))
+        self.rows += 1
+        self._sum_of_flags += flags
+        self._sum_of_versions += version
 
     @staticmethod
     def _keeps(rule: KeepRule, row: Row) -> bool:
         return rule.state is _KEEPING or (rule.state is RuleState.SUSPENDED and not row.flags & NULL)
 
-    def _drop_unkept(self, rule: KeepRule, change: FileChange, last: Row | None) -> Row | None:
-        """Remove what a change destroys under a rule that has ended or is suspended. Return ``last`` if it stays."""
+    def _drop_unkept(self, rule: KeepRule, change: FileChange, last: Row | None) -> bool:
+        """Remove what a change destroys under a rule that has ended or is suspended. Return whether ``last`` stays."""
         name = change.name
-        is_lost = last is not None and bool(last.flags & CURRENT) and not self._keeps(rule, last)
+        lost = None
+        if last is not None and last.flags & CURRENT and not self._keeps(rule, last):
+            lost = last
+        dropped = None
         if rule.state is RuleState.SUSPENDED:
             dropped = self.index.next_of(name, mask=NULL)
-        else:
-            dropped = self.find(name, last.id) if last is not None and is_lost else None
+        elif lost is not None:
+            dropped = self.find(name, lost.id)
         if dropped is not None:
             self.remove(dropped)
-        if is_lost and change.old is not None:
+        if lost is not None and change.old is not None:
             self.charge_old_name(change.old)
-        if rule.state is RuleState.ENDED:  # The change gets no row, so a revert to any earlier instant would miss it.
+        if rule.state is _ENDED:  # The change gets no row, so a revert to any earlier instant would miss it.
             self.rules.add_gap(name, (*BEGINNING, change.version, change.date_us))
-        elif last is not None and is_lost:
-            self.rules.add_gap(name, (*last.began, change.since, change.date_us))
-        return None if is_lost or (last is not None and dropped is not None and dropped.id == last.id) else last
+        elif lost is not None:
+            self.rules.add_gap(name, (*lost.began, change.since, change.date_us))
+        if last is None or lost is not None:
+            return False
+        return dropped is None or dropped.id != last.id
 
-    @staticmethod
-    def _completed(row: Row, change: FileChange) -> Row:
-        old = change.old
-        assert old is not None, "the row is that of a current file"
-        flags = row.flags & NULL | KEPT
-        content: Content = b""
-        if change.undo is not None:
-            flags, content = flags | EDITED, change.undo
-        elif not change.is_append:
-            flags, content = flags | HAS_CONTENT, old.content
-        until = change.since, change.date_us, change.clock_us
-        file = old.size, old.modified_us, change.kept_bytes, content, old.attributes, row.client, old.origin
-        return as_row((row.name, flags, row.id, row.version, row.since, row.since_us, *until, *file))
-
-    def _oldest_beyond(self, rule: KeepRule, name: Name, count: int) -> tuple[Place, Row] | None:
-        """Return a file's oldest kept version if it has more than ``count``, and this rule limits that version."""
-        start = self.index.place_of(name)
-        if self.index.count_kept(start, name) <= count or rule.state is _ENDED:
+    def _oldest_beyond(self, rule: KeepRule, name: Name, count: int, likely_leaf: int = 0) -> Place | None:
+        """Find a file's oldest kept version if it has more than ``count``, and this rule limits that version."""
+        if rule.state is _ENDED:
             return None
-        oldest = self.index.first_from(start, name, KEPT)
-        assert oldest is not None, "it was just counted"
-        return oldest if (self.rules.limiting(name, oldest[1].until) or rule) is rule else None
+        oldest = self.index.oldest_beyond(name, count, likely_leaf)
+        if oldest is None or len(self.rules.by_prefix) == 1:
+            return oldest
+        limiting = self.rules.limiting(name, self.index.number_at(oldest, UNTIL))
+        return oldest if limiting is rule else None
 
     # Changes of rows
 
-    def put(self, *rows: Row) -> None:
-        """Add rows that no other lies between. The first may replace one."""
-        self._count(self.index.put(*rows), rows)
+    def put(self, first: Row, *others: Row) -> None:
+        """Add rows that no other lies between. The first replaces a row with its name and id, if there is one."""
+        number, start = self.index.place_of(first.name, first.id)
+        leaf = self.index.writable(number)
+        has_name = start < len(leaf.names) and leaf.names[start] == first.name
+        if has_name and leaf.numbers[start * WIDTH + ID] == first.id:
+            self._replace(leaf, start, first)
+        else:
+            self._insert(leaf, start, first)
+        for at, row in enumerate(others, start + 1):
+            self._insert(leaf, at, row)
+        self.index.rebalance(number, start)
 
     def remove(self, row: Row) -> None:
         """Remove a row, and wake the search for what is due if that leaves a tombstone without an older row."""
-        self.remove_at(self.index.place_of(row.name, row.id), row)
-        if (first := self.index.next_of(row.name)) and first.flags & TOMBSTONE:
+        self.remove_at(self.index.place_of(row.name, row.id))
+        first = self.index.next_of(row.name)
+        if first is not None and first.flags & TOMBSTONE:
             self.rules.revision += 1
 
-    def remove_at(self, place: Place, row: Row) -> None:
+    def remove_at(self, place: Place) -> None:
         """Remove the row at a place. The version before it takes over the content if it has none of its own."""
-        _, previous = self.index.last_before(place, row.name) or (place, None)
-        if previous and previous.flags & (KEPT | HAS_CONTENT) == KEPT and row.flags & (HAS_CONTENT | EDITED):
-            content, flags = self.file_of(previous).content, previous.flags & ~EDITED | HAS_CONTENT
-            charged_bytes = previous.size + unused_bytes(pieces_of(content))
-            self.put(previous._replace(flags=flags, content=content, charged_bytes=charged_bytes))
-        elif row.charged_bytes and self._renamed.by_identity:
-            self.charge_old_name(row.file())
-        self.index.splice(place, row, ())
-        self._count(row, ())
-        if row.flags & KEPT:  # A tombstone says nothing that the version before it doesn't.
-            self.rules.add_gap(row.name, (row.since, row.since_us, row.until, row.until_us))
+        number, at = place
+        leaf = self.index.writable(number)
+        name = leaf.names[at]
+        flags = leaf.flags[at]
+        numbers = leaf.numbers_of(at)
+        row_id, _, since, since_us, until, until_us, _, _, _, charged_bytes = numbers
+        previous = None
+        if at == 0 or leaf.flags[at - 1] & _WHOLE == KEPT:  # Only then can it depend on this row.
+            previous = self.index.last_of(name, row_id - 1)
+        if previous and previous.flags & _WHOLE == KEPT and flags & (HAS_CONTENT | EDITED):
+            self._make_whole(previous)
+        elif charged_bytes and self._renamed.versions:
+            self.charge_old_name(leaf.row(at).file())
+        self._count(leaf, at, numbers, -1)
+        leaf.delete(at)
+        self.index.rebalance(number, at)
+        if flags & KEPT:  # A tombstone says nothing that the version before it doesn't.
+            self.rules.add_gap(name, (since, since_us, until, until_us))
         self.removed += 1
+
+    def _make_whole(self, row: Row) -> None:
+        """Give a kept version its own content, so that it no longer depends on later rows."""
+        content = self.file_of(row).content
+        flags = row.flags & ~EDITED | HAS_CONTENT
+        charged_bytes = row.size + unused_bytes(pieces_of(content))
+        self.put(row._replace(flags=flags, content=content, charged_bytes=charged_bytes))
 
     def charge_old_name(self, lost: File) -> None:
         """Charge the kept version that has shared its content with a version that is no longer charged, if any."""
-        if (found := self._renamed.before(lost)) and (row := self.find(found[1], found[0])):
+        found = self._renamed.before(lost)
+        row = None
+        if found is not None:
+            row_id, name = found
+            row = self.find(name, row_id)
+        if row is not None:
             self.put(row._replace(charged_bytes=row.size + unused_bytes(pieces_of(row.content))))
 
     def note_compacted(self, name: Name, version: int, content: Content, freed_bytes: int) -> None:
@@ -327,36 +420,63 @@ class VersionTable:
         if earlier is not None and earlier.flags & EDITED:
             self.put(earlier._replace(charged_bytes=earlier.charged_bytes + freed_bytes))
 
-    def _remove_with_tombstone(self, place: Place, row: Row) -> None:
+    def _remove_with_tombstone(self, name: Name, place: Place) -> None:
         """Remove a file's oldest kept version, and the tombstone of its deletion if no older row is left."""
-        may_have_tombstone = self.index.may_border_tombstone(place)
-        self.remove_at(place, row)
-        if may_have_tombstone and (first := self.index.next_of(row.name)) and first.flags & TOMBSTONE:
-            if first.since == row.until:
+        if not self.index.may_border_tombstone(place):
+            self.remove_at(place)
+            return
+        until = self.index.number_at(place, UNTIL)
+        self.remove_at(place)
+        first = self.index.next_of(name)
+        if first is not None and first.flags & TOMBSTONE:
+            if first.since == until:
                 self.remove(first)
             else:
                 self.rules.revision += 1
 
-    def _count(self, old: Row | None, rows: Iterable[Row]) -> None:
-        """Update the totals and the other indexes for rows that take the place of another, if any."""
-        for row in rows if old is None else (old, *rows):
-            sign, flags = -1 if row is old else 1, row.flags
-            self.rows += sign
-            self.digest += sign * (row.version * 256 + flags + (row.until << 72))
-            if flags & KEPT:
-                self.versions += sign
-                self.charged_bytes += sign * row.charged_bytes
-                self.resident_bytes += sign * _memory_of(content := row.content)
-                if type(content) is not bytes or len(content) > LOOSE_BYTES_MAX:
-                    self.sealable.note((row.name, row.id), content if sign > 0 else b"")
-                if self._quotas.by_prefix:
-                    self._quotas.add(row.name, sign * row.charged_bytes, sign)
-                if not row.charged_bytes and row.size and flags & HAS_CONTENT:
-                    self._renamed.count(row, sign)
-                if row.name in self._chains.by_name:
-                    self._chains.count(row, sign)
-            elif flags & BARE:
-                self._quotas.add(row.name, 0, sign)
+    def _insert(self, leaf: Leaf, at: int, row: Row) -> None:
+        fields: tuple[Any, ...] = row
+        numbers = fields[NUMBERS]
+        leaf.insert(at, row.name, row.flags, numbers, fields[OTHERS])
+        self._count(leaf, at, numbers, 1)
+
+    def _replace(self, leaf: Leaf, at: int, row: Row) -> None:
+        self._count(leaf, at, leaf.numbers_of(at), -1)
+        leaf.delete(at)
+        self._insert(leaf, at, row)
+
+    # Totals. The sign is 1 for a row that has just been added, and -1 for one that is about to be removed.
+
+    def _count(self, leaf: Leaf, at: int, numbers: tuple[int, ...], sign: int) -> None:
+        """Update the totals and the other indexes for a row with these numbers."""
+        flags = leaf.flags[at]
+        self.rows += sign
+        self._sum_of_flags += sign * flags
+        self._sum_of_versions += sign * numbers[VERSION]
+        self._sum_of_untils += sign * numbers[UNTIL]
+        if flags & KEPT:
+            self._count_kept(leaf, at, numbers[CHARGED_BYTES], sign)
+        elif flags & BARE:
+            self._quotas.add(leaf.names[at], 0, sign)
+
+    def _count_kept(self, leaf: Leaf, at: int, charged_bytes: int, sign: int) -> None:
+        """Update the totals and indexes that cover only kept versions."""
+        name = leaf.names[at]
+        content = leaf.others[at * OTHERS_WIDTH]
+        self.versions += sign
+        self.charged_bytes += sign * charged_bytes
+        if type(content) is bytes and len(content) <= LOOSE_BYTES_MAX:
+            self.resident_bytes += sign * len(content)
+        else:
+            self.resident_bytes += sign * _memory_of(content)
+            row_id = leaf.numbers[at * WIDTH + ID]
+            self.sealable.note((name, row_id), content if sign > 0 else b"")
+        if self._quotas.by_prefix:
+            self._quotas.add(name, sign * charged_bytes, sign)
+        if not charged_bytes and leaf.flags[at] & HAS_CONTENT and leaf.numbers[at * WIDTH + SIZE]:
+            self._renamed.count(leaf.row(at), sign)
+        if name in self._chains.by_name:
+            self._chains.count(leaf.row(at), sign)
 
     # Rules
 
@@ -364,7 +484,8 @@ class VersionTable:
         """Add a rule or change it. It knows as much of the past as the rules that have covered its files so far."""
         earlier = next(self.rules.covering(prefix), None)
         ended = now.version if state is RuleState.ENDED else 0
-        rule = KeepRule(prefix, state, age_us, versions, now if earlier is None else earlier.known_since, ended)
+        known_since = now if earlier is None else earlier.known_since
+        rule = KeepRule(prefix, state, age_us, versions, known_since, ended)
         self.rules.put(rule)
         self.dissolve(rule)
 

@@ -16,7 +16,7 @@ from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, RESERVED, ST
 from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from fileserver.store.tables.freeing import free_in_steps
-from fileserver.store.tables.kept.row_index import Leaf
+from fileserver.store.tables.kept.leaf import Leaf
 from tests.support.fake_backend import Client
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
