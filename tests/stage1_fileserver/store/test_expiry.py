@@ -5,11 +5,15 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import CopyStaging, Proposal, Staged, Write
+from fileserver.model.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import STAGING_LOST
+from fileserver.model.events import EventKind
 from fileserver.model.files import remaining_seconds
 from fileserver.store import store as store_module
+from fileserver.store.invariants.check import check_invariants
 from fileserver.store.store import Store
 from fileserver.store.tables.files.file_table import DUE_FILES_SEARCHED
+from fileserver.store.tables.history.history import History
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -19,6 +23,7 @@ from tests.stage1_fileserver.store.store_commands import (
     new_store,
     part,
     propose,
+    quota,
     restored,
     run,
     touch,
@@ -132,6 +137,36 @@ def test_the_last_deadline_that_is_due_among_some_files() -> None:
     assert store.table.last_due_us((b"",), SECOND_US - 1) == 0
     run(store, *(write(b"b%d" % number, exptime=3) for number in range(DUE_FILES_SEARCHED)))
     assert store.table.last_due_us((b"c",), 4 * SECOND_US) == 3 * SECOND_US, "too many are due to search them"
+
+
+@pytest.mark.parametrize("history_bytes", [0, 3000, 64 << 20])
+def test_expiring_files_of_all_kinds_costs_the_history_and_quotas_as_much_as_deleting_them(history_bytes: int) -> None:
+    contents = {b"small": b"x", b"n" * 400: b"x", b"medium": bytes(5000), b"large": as_content(bytes(PIECE_BYTES + 1))}
+    expiring = new_store(History(history_bytes))
+    deleting = new_store(History(history_bytes))
+    for store in (expiring, deleting):
+        run(store, quota(b"", files=10), *(write(name, content, 1, flags=7) for name, content in contents.items()))
+        run(store, append(b"log", b"first", exptime=1), append(b"log", b"second"))
+    run(deleting, *map(delete, contents), delete(b"log"))
+    for store in (expiring, deleting):
+        store.advance(SECOND_US)
+        check_invariants(store)
+    assert expiring.state_hash() == deleting.state_hash()
+    assert expiring.history.size_bytes == deleting.history.size_bytes
+
+
+def test_thousands_of_expiries_reach_the_history_in_order() -> None:
+    store = new_store()
+    names = [b"%d" % (number * 37 % 2500) for number in range(2500)]
+    run(store, *(write(name, exptime=1) for name in names[:2400]))
+    run(store, *(write(name, exptime=2) for name in names[2400:]))
+    assert store.count(b"") == 2500
+    store.advance(SECOND_US)
+    assert store.count(b"") == 100
+    assert store.table.count_due(2 * SECOND_US) == 100
+    events = store.history.changes(2501, store.version + 1)
+    assert [(event.kind, event.name) for event in events] == [(EventKind.EXPIRE, name) for name in names[:2400]]
+    check_invariants(store)
 
 
 class TestManyAtOnce:

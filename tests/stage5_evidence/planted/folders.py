@@ -113,4 +113,4 @@ class ReplacedContentLost(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Keep only what the history has anyway."""
-        return patch.object(History, "add_replaced", lambda *_: None)
+        return patch.object(History, "_hold", lambda *_: (0, None, 0, 0, ()))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
 
 from sortedcontainers import SortedList
@@ -22,3 +23,15 @@ class SortedNames(SortedList):  # type: ignore[misc]
         self._len += len(names)
         self._index.clear()
         self._expand(len(self._lists) - 1)
+
+    def remove(self, name: Name) -> None:
+        """Remove a name, which must be there. Skip the inherited bookkeeping if it would change nothing."""
+        number = bisect_left(self._maxes, name)
+        sublist = self._lists[number]
+        at = bisect_left(sublist, name)
+        remaining = len(sublist) - 1
+        if self._index or at == remaining or remaining <= self._load // 2:
+            self._delete(number, at)
+        else:
+            del sublist[at]
+            self._len -= 1
