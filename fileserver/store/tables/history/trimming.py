@@ -113,15 +113,31 @@ def _trim_small(history: History, clock_us: int, slots_max: int) -> bool:
                 return True
         if emptied == slots_max:
             return False
-        _empty_oldest_slot(history)
-        emptied += 1
+        emptied += _empty_oldest_slots(history, slots_max - emptied)
 
 
 # The two stages in which a slot leaves
 
 
+def _empty_oldest_slots(history: History, slots_max: int) -> int:
+    """Empty one slot, and more while the small content exceeds its budget. Return their number.
+
+    What they replaced is released in one go, since a mass expiry leaves a slot for each file.
+    """
+    start = history.first_with_content
+    emptied = 0
+    while True:
+        _empty_oldest_slot(history)
+        emptied += 1
+        fits = history.slots_bytes + history.lineages.small_bytes <= history.limit_bytes
+        if fits or emptied == slots_max:
+            break
+    history.replaced.release(start, history.first_with_content)
+    return emptied
+
+
 def _empty_oldest_slot(history: History) -> None:
-    """Move ``first_with_content`` past one slot, and release what its changes wrote and replaced."""
+    """Move ``first_with_content`` past one slot, and release its content and its lineages."""
     place = history.emptied_slots
     slot = as_slot(history.stored_slots[place])
     start = history.first_with_content
@@ -133,9 +149,8 @@ def _empty_oldest_slot(history: History) -> None:
     history.first_with_content = end
     assert end < history.next_version or not history.slots_bytes, "emptied slots cost nothing"
 
-    if type(slot) is OneChange:
+    if type(slot) is OneChange and slot.lineage:
         history.lineages.release(slot.lineage, start, slot.end)
-    history.replaced.release(start, end)
     in_lineages = history.replaced.in_lineages
     if in_lineages:
         for change in filter(in_lineages.__contains__, range(start, end)):
