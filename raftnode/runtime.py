@@ -34,6 +34,10 @@ class Runtime(Protocol):
         """The function that reads the clock."""
 
     @property
+    def busy_us(self) -> Callable[[], int]:
+        """The function that tells how long this thread has used a CPU or waited for one, in total."""
+
+    @property
     def signal(self) -> Callable[[], Signal]:
         """The function that makes a new signal."""
 

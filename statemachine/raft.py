@@ -31,6 +31,7 @@ from statemachine.interface.events import (
     Event,
     HardState,
     LimitMemory,
+    OverlapReads,
     PeerConnected,
     PeerDisconnected,
     PeerWatching,
@@ -178,7 +179,7 @@ class Raft(Core):
         """When to step the next ``Timeout``."""
         return self._state.deadline_us
 
-    def step(self, event: Event, now_us: int) -> None:
+    def step(self, event: Event, now_us: int) -> None:  # noqa: C901 - one case for each event
         """Take one event that happened at ``now_us``. The next ready value has what follows from it."""
         if now_us > self.now_us:
             self.now_us = now_us
@@ -193,6 +194,8 @@ class Raft(Core):
                 self._state.timeout()
             case ReadBarrier():
                 self._state.read_barrier(event.barrier)
+            case OverlapReads():
+                self.overlaps_reads = event.is_enabled
             case EntriesRead():
                 self._state.entries_read(event)
             case LimitMemory():

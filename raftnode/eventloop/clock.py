@@ -1,13 +1,16 @@
-"""The clock that servers give to ``trio.run``."""
+"""A server's clocks: the one that it gives to ``trio.run``, and one that only runs while it has work to do."""
 
 from __future__ import annotations
 
+import contextlib
+import os
 import time
 from typing import Final
 
 import trio
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_SCHEDULER_STATISTICS: Final = "/proc/thread-self/schedstat"
 
 
 class WakingClock(trio.abc.Clock):
@@ -31,3 +34,26 @@ class WakingClock(trio.abc.Clock):
     def now_us() -> int:
         """Read the clock in microseconds, rounded. This is faster than asking Trio."""
         return (time.clock_gettime_ns(_CLOCK) + 500) // 1_000
+
+
+class BusyClock:
+    """The calling thread's CPU time, plus its time in the run queue where the system reports that.
+
+    On a saturated machine a server gets only a small share of a core, so by CPU time alone it would seem idle.
+    """
+
+    def __init__(self, path: str = _SCHEDULER_STATISTICS) -> None:
+        self._path = path
+        self._queued_ns = 0
+
+    def total_us(self) -> int:
+        """Return the total so far, which never decreases."""
+        # Only Linux has the file, and the process may be out of file descriptors.
+        with contextlib.suppress(OSError, ValueError):
+            descriptor = os.open(self._path, os.O_RDONLY)
+            try:
+                _running_ns, queued_ns, *_ = os.read(descriptor, 128).split()
+            finally:
+                os.close(descriptor)
+            self._queued_ns = int(queued_ns)
+        return (time.thread_time_ns() + self._queued_ns) // 1_000

@@ -38,6 +38,7 @@ from raftnode.node.entry_gate import EntryGate
 from raftnode.node.options import NodeOptions
 from raftnode.node.peer_status import PeerStatus
 from raftnode.node.read_barriers import BarrierPassed, ReadBarriers
+from raftnode.pacing import Pacer
 from raftnode.runtime import Runtime, Say
 from raftnode.sessions.entries import HEADER_BYTES, version_of
 from raftnode.sessions.log_appender import LogAppender
@@ -51,6 +52,7 @@ from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import (
     ChangeMembers,
     Event,
+    OverlapReads,
     PeerConnected,
     PeerDisconnected,
     PeerWatching,
@@ -165,7 +167,8 @@ class Node:
         self._entry_reader = EntryReader(self.raft, storage, self._step, runtime)
         clock_us = latest_time_us(recovered, self.raft.log, self.replica, self._entry_reader.backwards())
         self.clock: Final = ClusterClock(self._now_us, clock_us)
-        self._appender = LogAppender(self.raft, self.replica, self.clock, options.round_bytes_enough)
+        self._pacer = Pacer(self._now_us, runtime.busy_us)
+        self._appender = LogAppender(self.raft, self.replica, self.clock, self._pacer, options.round_bytes_enough)
         self._proposer = Proposer(
             self.raft,
             self.replica,
@@ -201,9 +204,6 @@ class Node:
         """The leader and term of the last turn."""
         self._barrier_asked_of = _Leader(server_id=None, term=0)
         """The leader and term that were last asked for a barrier."""
-        self._barrier_asked_at_us = 0
-        self._barrier_answered_us = 0
-        """The leader's reading of the cluster clock when it answered; 0 if it hasn't."""
         self._watching_flag = 0
         self.on_connected: Callable[[int], None] = lambda _server_id: None
         self.on_date_report: Callable[[int, DateReport], None] = lambda _server_id, _report: None
@@ -274,7 +274,7 @@ class Node:
     def read_barrier(self, passed: BarrierPassed) -> None:
         """Call ``passed`` when the applied state includes everything that any server has acknowledged by now."""
         self._barriers.add(passed)
-        if self._barriers.is_due:
+        if self._barriers.is_due or self._now_us() >= self._pacer.rested_at_us:
             self.wake()
 
     def set_watching(self, is_watching: bool) -> None:
@@ -371,7 +371,10 @@ class Node:
 
     def deadline_us(self) -> int:
         """Return when the next turn is due if nothing happens before."""
-        return min(self.raft.deadline_us, self._proposer.deadline_us(self._now_us))
+        deadline_us = min(self.raft.deadline_us, self._proposer.deadline_us(self._now_us))
+        if self._barriers.gathering and self._barriers.in_flight:
+            return min(deadline_us, self._pacer.rested_at_us)
+        return deadline_us
 
     def turn(self, application: Application) -> None:
         """Handle everything that has happened since the last turn, and everything that follows from it."""
@@ -395,6 +398,9 @@ class Node:
             self._notice_leader()
         if self._version.number < self.options.versions[-1].number:
             self._follow_version(now_us)
+        is_rested = now_us >= self._pacer.rested_at_us
+        if is_rested != raft.overlaps_reads:
+            raft.step(OverlapReads(is_rested), now_us)
 
         # Add the application's new changes and reads.
         waiting_bytes = application.waiting_bytes
@@ -417,6 +423,8 @@ class Node:
         has_applied = self._apply()
         if has_applied and (self.takes_batch(application.waiting_bytes) or self._proposer.has_more):
             self.wake()  # The next round can begin.
+        if now_us >= self._pacer.charge_at_us:
+            self._pacer.charge_work(now_us)
 
     def _step(self, event: Event) -> None:
         """Step an event of this server's own between turns; the next turn does what follows."""
@@ -470,8 +478,7 @@ class Node:
                     message = gate.admit(message, envelope.clock_us)
             self._receive_entries(sender, message, envelope.clock_us, now_us)
         elif isinstance(message, ReadIndexResult):
-            self._barrier_answered_us = max(self._barrier_answered_us, envelope.clock_us)
-            self.raft.step(Receive(sender, message), now_us)
+            self._receive_answer(sender, message, envelope.clock_us, now_us)
         elif isinstance(message, _FOR_APPLICATION):
             self._pass_to_application(sender, message)
         else:
@@ -495,6 +502,17 @@ class Node:
         last_term = self.raft.log.last_term
         self.raft.step(Receive(sender, message), now_us)
         self.clock.hear_leader(self.raft, message, reading_us, last_term, self.replica.clock_us)
+
+    def _receive_answer(self, sender: int, message: ReadIndexResult, reading_us: int, now_us: int) -> None:
+        """Pass on the answer to a barrier, and keep the leader's time with the question that it belongs to.
+
+        Paired with a later question, the reading would set the cluster clock back too far.
+        """
+        known_count = len(self.raft.output.barriers)
+        self.raft.step(Receive(sender, message), now_us)
+        for confirmed in self.raft.output.barriers[known_count:]:
+            if confirmed.barrier in self._barriers.in_flight:
+                self._barriers.in_flight[confirmed.barrier].answered_us = reading_us
 
     def _report_saved(self, now_us: int) -> None:
         """Tell Raft what is on disk now, and send the messages that had to wait for it."""
@@ -575,15 +593,16 @@ class Node:
 
     def _add_batch(self, batch: Submission, now_us: int) -> None:
         self.submissions.add(batch)
+        if self.raft.overlaps_reads:
+            return  # A barrier of their own answers reads sooner.
         if self._barriers.gathering and len(batch.payload) < self.options.round_bytes_enough and self._saver.is_fast:
             self._barriers.put_behind(batch, now_us)
 
     def _ask_for_barrier(self, now_us: int) -> None:
-        if self._barriers.is_due and self.raft.leader_id is not None:
+        is_due = self.raft.overlaps_reads or self._barriers.is_due
+        if is_due and self.raft.leader_id is not None:
             self._barrier_asked_of = self._followed
-            self._barrier_asked_at_us = now_us
-            self._barrier_answered_us = 0
-            self.raft.step(ReadBarrier(self._barriers.begin()), now_us)
+            self.raft.step(ReadBarrier(self._barriers.begin(now_us)), now_us)
 
     def _carry_out(self) -> None:
         """Send and save what Raft says, in this order."""
@@ -606,9 +625,10 @@ class Node:
     def _settle_barriers(self, ready: Ready) -> None:
         for number in ready.barriers_failed:
             self._barriers.fail(number)
-        if ready.barriers and self._barrier_answered_us:
-            self.clock.hear_answer(self.raft, self._barrier_answered_us, self._barrier_asked_at_us)
         for confirmed in ready.barriers:
+            question = self._barriers.in_flight.get(confirmed.barrier)
+            if question is not None and question.answered_us:
+                self.clock.hear_answer(self.raft, question.answered_us, question.asked_at_us)
             self._barriers.confirm(confirmed.barrier, confirmed.read_index)
         if self._barriers.is_due and (ready.barriers or self._has_new_leader()):
             self.wake()
@@ -641,6 +661,8 @@ class Node:
             now_us = self._now_us()
             applied_bytes = self._apply_entries(now_us)
             self.clock.observe(replica.clock_us, now_us)
+            if raft.is_leader:  # The stamp of the last entry tells when its round began.
+                self._pacer.round_took(self.clock.now_us() - replica.clock_us, self._saver.speed.average_us)
             self._snapshots.check(applied_bytes)
             is_version_low = self._version.number < self.options.versions[-1].number
             may_change_version = is_version_low and (raft.is_leader or replica.version != self._version)

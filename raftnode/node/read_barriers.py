@@ -1,12 +1,14 @@
 """Reads that wait until this server's files are recent enough to answer them (thesis 6.4).
 
 A barrier is a question to the leader: how far was the log committed when I asked? Once this server has applied that
-much, the reads behind the barrier may be answered. One barrier is asked for at a time. Reads that arrive meanwhile
-share the next one, so a barrier is always younger than its reads.
+much, the reads behind the barrier may be answered. A read never joins a barrier in flight, so a barrier is always
+younger than its reads. Several barriers may be in flight (:mod:`raftnode.pacing`). An answer then also serves the reads
+of older barriers, but never those of younger ones.
 
-A new batch of this server's changes serves as a barrier too, and saves the question and the leader's round of messages.
-Its entry enters the log after the reads began, so it follows everything that was committed by then. But reads must not
-depend on disks: if the batch isn't applied soon, they ask the leader after all, and so do later reads for a while.
+Under load, a new batch of this server's changes serves as a barrier too, and saves the question and the leader's round
+of messages. Its entry enters the log after the reads began, so it follows everything that was committed by then. But
+reads must not depend on disks: if the batch isn't applied soon, they ask the leader after all, and so do later reads
+for a while.
 """
 
 from __future__ import annotations
@@ -28,14 +30,24 @@ BATCH_PAUSE_US: Final = 2_000_000
 
 
 @attrs.define(slots=True)
+class Question:
+    """A barrier that the leader hasn't confirmed yet."""
+
+    reads: list[BarrierPassed]
+    asked_at_us: int
+    answered_us: int = 0
+    """The leader's reading of the cluster clock when it answered; 0 if no answer has arrived."""
+
+
+@attrs.define(slots=True)
 class ReadBarriers:
     """The reads of one server, by how far their barriers have got."""
 
     _next_number: int = 1
     gathering: list[BarrierPassed] = attrs.field(factory=list)
     """Reads that wait for the next barrier."""
-    _asked: list[BarrierPassed] = attrs.field(factory=list)
-    """Reads whose barrier the leader hasn't confirmed yet."""
+    in_flight: dict[int, Question] = attrs.field(factory=dict)
+    """The unconfirmed barriers by number, oldest first."""
     confirmed: deque[tuple[int, list[BarrierPassed]]] = attrs.field(factory=deque)
     """Reads that wait for a log index to be applied."""
     behind_batches: deque[tuple[Submission, int, list[BarrierPassed]]] = attrs.field(factory=deque)
@@ -48,7 +60,8 @@ class ReadBarriers:
 
     def _all(self) -> tuple[list[BarrierPassed], ...]:
         confirmed = (reads for _, reads in self.confirmed)
-        return self.gathering, self._asked, *confirmed, *(reads for _, _, reads in self.behind_batches)
+        asked = (question.reads for question in self.in_flight.values())
+        return self.gathering, *asked, *confirmed, *(reads for _, _, reads in self.behind_batches)
 
     def add(self, passed: BarrierPassed) -> None:
         """Call ``passed`` when the applied state includes everything that is committed now."""
@@ -56,27 +69,31 @@ class ReadBarriers:
 
     @property
     def is_due(self) -> bool:
-        """Whether to ask for a barrier now."""
-        return bool(self.gathering) and not self._asked
+        """Whether to ask for a barrier now, even under load."""
+        return bool(self.gathering) and not self.in_flight
 
-    def begin(self) -> int:
+    def begin(self, now_us: int) -> int:
         """Return the number of the next barrier, which all gathered reads share."""
-        assert self.is_due
-        self._asked, self.gathering = self.gathering, []
+        assert self.gathering
+        number = self._next_number
         self._next_number += 1
-        return self._next_number - 1
+        self.in_flight[number] = Question(self.gathering, now_us)
+        self.gathering = []
+        return number
 
     def confirm(self, number: int, read_index: int) -> None:
-        """Let the barrier's reads pass once ``read_index`` is applied."""
-        if self._asked and number == self._next_number - 1:
-            self.confirmed.append((read_index, self._asked))
-            self._asked = []
+        """Let the reads of this barrier and of older ones pass once ``read_index`` is applied."""
+        for oldest in list(self.in_flight):
+            if oldest > number:
+                break
+            self.confirmed.append((read_index, self.in_flight.pop(oldest).reads))
 
     def fail(self, number: int) -> None:
-        """Move the barrier's reads to the next one: the leader changed, or a message was lost."""
-        if self._asked and number == self._next_number - 1:
-            self.gathering = self._asked + self.gathering
-            self._asked = []
+        """Move the reads of all barriers in flight to the next one: the leader changed, or messages were lost."""
+        if number in self.in_flight:
+            asked = [passed for question in self.in_flight.values() for passed in question.reads]
+            self.gathering = asked + self.gathering
+            self.in_flight.clear()
 
     def put_behind(self, batch: Submission, now_us: int) -> None:
         """Let the gathered reads pass once a batch is applied. It must not have been proposed yet."""
@@ -117,3 +134,4 @@ class ReadBarriers:
         """Drop reads whose clients no longer wait, so that they don't pile up while there is no leader."""
         for waiting in self._all():
             waiting[:] = [passed for passed in waiting if passed not in given_up]
+        self.in_flight = {number: question for number, question in self.in_flight.items() if question.reads}

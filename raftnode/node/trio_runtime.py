@@ -7,7 +7,7 @@ from typing import Protocol
 
 import trio
 
-from raftnode.eventloop.clock import WakingClock
+from raftnode.eventloop.clock import BusyClock, WakingClock
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.node.node import MessageSender, Node
@@ -43,6 +43,7 @@ class TrioRuntime:
     def __init__(self, run_blocking: RunBlocking = run_in_thread) -> None:
         """Tests with a mock clock pass a ``run_blocking`` that uses no threads."""
         self.now_us: Callable[[], int] = _reading_of(trio.lowlevel.current_clock())
+        self.busy_us: Callable[[], int] = BusyClock().total_us
         self.signal: Callable[[], Signal] = trio.Event
         self.run_blocking = run_blocking
 

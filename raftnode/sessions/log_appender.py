@@ -1,9 +1,10 @@
 """The leader's side of sessions: putting the batches of all servers into the log.
 
-Changes go into the log in rounds, so that one message to each server and one flush serve many clients. A round begins
-when the last one is committed, and after that waits a moment for the clients that were just answered: most of them send
-their next request at once. Otherwise clients would split into two groups that take turns, and need twice the rounds. A
-lone client never waits, and neither does a large batch.
+Changes go into the log in rounds, so that one message to each server and one flush serve many clients. While the
+leader mostly waits, a round begins at once (:mod:`raftnode.pacing`). Under load, it begins when the last one is
+committed, and after that waits a moment for the clients that were just answered: most of them send their next request
+at once. Otherwise clients would split into two groups that take turns, and need twice the rounds. A lone client never
+waits, and neither does a large batch.
 :meth:`LogAppender.is_round_due_with` decides when a round begins.
 
 Every entry is stamped with the cluster clock, and stamps never go back. When something is due, such as the expiry of a
@@ -21,6 +22,7 @@ from typing import Final
 from raftnode.attachments import NEEDS_ATTACHMENTS
 from raftnode.cluster_clock import ClusterClock
 from raftnode.network.proposals import OPENS_SESSION, Propose
+from raftnode.pacing import NEVER_US, Pacer
 from raftnode.sessions import entries
 from raftnode.sessions.replica import Replica
 from raftnode.versions import ClusterVersion
@@ -36,18 +38,23 @@ WAIT_US_MAX: Final = 2_000
 """A round waits for them for a third of the time that the last one took, and at most this long."""
 FORWARDED_FACTOR: Final = 3
 """Both limits are this much higher after a round with batches of other servers, whose clients are two hops further."""
-NEVER_US: Final = 1 << 62
 
 
 class LogAppender:
     """One server's queue of proposals for the log. It is used only while the server leads."""
 
     def __init__(
-        self, raft: Raft, replica: Replica, clock: ClusterClock, round_bytes_enough: int = ROUND_BYTES_ENOUGH
+        self,
+        raft: Raft,
+        replica: Replica,
+        clock: ClusterClock,
+        pacer: Pacer,
+        round_bytes_enough: int = ROUND_BYTES_ENOUGH,
     ) -> None:
         self._raft = raft
         self._replica = replica
         self._clock = clock
+        self._pacer = pacer
         self._round_bytes_enough = round_bytes_enough
         self._queue: list[tuple[int, Propose]] = []
         """Proposals, each with the server that it comes from."""
@@ -100,6 +107,8 @@ class LogAppender:
     def deadline_us(self, now_us: Callable[[], int]) -> int:
         """Return when to call ``append`` although nothing happens before."""
         if self._raft.commit_index < self._round_index:
+            if self._gathered_bytes and self._raft.accepts_submissions:
+                return self._pacer.overlap_changes_at_us
             return NEVER_US
         due_us = self._wait_until_us if self._is_contended and self._wait_until_us else self._tick_us()
         if due_us == NEVER_US or not self._raft.accepts_submissions:
@@ -118,11 +127,15 @@ class LogAppender:
             self._gathered_bytes = self._queued_bytes + more_bytes
         if self._gathered_bytes >= self._round_bytes_enough:
             return True
-        if self._raft.commit_index < self._round_index:
+        is_in_flight = self._raft.commit_index < self._round_index
+        if not is_in_flight and not self._is_contended:
+            return True
+        if self._gathered_bytes and self._pacer.may_overlap_changes():
+            self._is_contended = False
+            return True
+        if is_in_flight:
             self._is_contended |= self._gathered_bytes > 0
             return False
-        if not self._is_contended:
-            return True
         clock_us = self._clock.now_us()
         if self._round_begun_us is not None:
             self._wait_us = self._wait_factor * min((clock_us - self._round_begun_us) // WAIT_FRACTION, WAIT_US_MAX)

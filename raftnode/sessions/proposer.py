@@ -13,7 +13,8 @@ from typing import Final
 import attrs
 
 from raftnode.network.proposals import OPENS_SESSION, Proposals, Propose
-from raftnode.sessions.log_appender import NEVER_US, LogAppender
+from raftnode.pacing import NEVER_US
+from raftnode.sessions.log_appender import LogAppender
 from raftnode.sessions.replica import BatchApplied, BatchOutOfSequence, Outcome, Replica, SessionOpened, SessionsEnded
 from raftnode.sessions.submissions import Submissions
 from statemachine.raft import Raft
@@ -77,7 +78,7 @@ class Proposer:
     def is_batch_due(self, size_bytes: int) -> bool:
         """Tell whether to make a batch of what this server's clients have sent, or to let it grow.
 
-        On the leader it would have to wait for the last round; one large batch costs less than many small ones. But it
+        On the leader it may have to wait for the last round; one large batch costs less than many small ones. But it
         goes with a piece of a large file, which doesn't wait.
         """
         return not self._raft.is_leader or self.submissions.can_take or self._appender.is_round_due_with(size_bytes)

@@ -86,6 +86,13 @@ class ReadBarrier:
 
 
 @immutable
+class OverlapReads:
+    """Choose whether a leader begins a round for new reads at once, or lets them gather while one is in flight."""
+
+    is_enabled: bool
+
+
+@immutable
 class SnapshotTaken:
     """A snapshot of the applied state is on disk, so the log up to its last entry may be dropped."""
 
@@ -188,6 +195,7 @@ Event: TypeAlias = (
     | Persisted
     | Timeout
     | ReadBarrier
+    | OverlapReads
     | SnapshotTaken
     | SnapshotInstalled
     | SnapshotRefused

@@ -62,6 +62,8 @@ class Core(ABC):
         """The highest index that any leader has called committed. The log may not reach it yet."""
         self.watching: set[ServerId] = set()
         """The other servers that wait for every entry. Only a leader acts on this."""
+        self.overlaps_reads = False
+        """Whether several rounds that confirm reads may be in flight."""
         self.disk = DiskState(self.log.last_index)
         self.election_timer = ElectionTimer(options, generator, now_us)
         self.output = Ready()

@@ -111,6 +111,7 @@ FOLDERS = {
         "versions",
         "cluster_id",
         "cluster_clock",
+        "pacing",
         "eventloop",
         "network",
         "storage",

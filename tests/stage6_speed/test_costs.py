@@ -21,6 +21,7 @@ import trio
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.network import LinkQuality
+from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
@@ -66,6 +67,12 @@ class CountingServer(SimulatedServer):
 
     def make_disk(self, seed: int) -> TimedDisk:
         return CountingDisk(seed, self.counts)
+
+    def make_runtime(self) -> SimulatedRuntime:
+        """Report a saturated CPU, which is when costs matter. Simulated requests take no CPU time by themselves."""
+        runtime = super().make_runtime()
+        runtime.busy_us = runtime.now_us
+        return runtime
 
     def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
         self.counts["messages"] += 1

@@ -5,8 +5,9 @@ The leader knows that index as soon as an entry of its own term is committed. Bu
 meanwhile, so it has to hear from a majority first.
 
 The leader numbers its rounds of contact with the followers, and they repeat the number in their answers. A read is
-confirmed when a majority has answered a round that began after it. There is one such round at a time; reads that come
-meanwhile share the next one. Messages with entries count as contact, as do heartbeats.
+confirmed when a majority has answered a round that began after it. Reads that come meanwhile share the next round,
+which waits for the one in flight unless the caller has chosen to overlap them (``OverlapReads``).
+Messages with entries count as contact, as do heartbeats.
 """
 
 from __future__ import annotations
@@ -60,8 +61,12 @@ class PendingReads:
             self.add(requester, barrier, round_number)
 
     def need_round_after(self, round_number: int) -> bool:
-        """Return whether reads wait for a round, and none that would confirm any has begun."""
-        return bool(self.pending) and self.pending[0].round_number > round_number
+        """Return whether to begin another round for the reads that wait."""
+        if not self.pending:
+            return False
+        if self._raft.overlaps_reads:
+            return self.pending[-1].round_number > round_number
+        return self.pending[0].round_number > round_number
 
     def confirm(self, round_number: int) -> None:
         """Confirm the barriers of a round that a majority has answered, and of those before it.

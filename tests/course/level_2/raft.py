@@ -133,6 +133,8 @@ class Raft(Core):
                 self._timeout()
             case events.ReadBarrier():
                 self._read(event.barrier)
+            case events.OverlapReads():
+                self.overlaps_reads = event.is_enabled
             case events.SnapshotTaken():
                 snapshots.snapshot_taken(self, event)
             case events.SnapshotInstalled() | events.SnapshotRefused():

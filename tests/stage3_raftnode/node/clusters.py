@@ -92,6 +92,8 @@ class Server:
     disk: SimulatedDisk
     run_blocking: Callable[..., Awaitable[Any]] = run_inline
     now_us: Callable[[], int] = monotonic_us
+    load: float = 0.0
+    """The share of the time for which the server's CPU is busy."""
     snapshot_log_bytes: int | None = None
     """Replaces the cluster's setting when the server starts."""
     filesystem: FileSystem = attrs.field(init=False)
@@ -157,6 +159,7 @@ class Server:
         )
         runtime = TrioRuntime(self.run_blocking)
         runtime.now_us = self.now_us
+        runtime.busy_us = lambda: round(self.load * monotonic_us())
         turns = Turns(runtime)
         inbox = Inbox(turns.wake, self._say)
         self.transport = Transport(

@@ -54,8 +54,10 @@ async def test_simultaneous_reads_share_a_barrier(autojump_clock: MockClock) -> 
         assert leader.node.raft.round_number - round_number <= 4
 
 
-async def test_reads_that_come_with_a_batch_need_no_round_of_contact(autojump_clock: MockClock) -> None:
+async def test_under_load_reads_that_come_with_a_batch_need_no_round_of_contact(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
+        for server in cluster.running:
+            server.load = 1.0
         await cluster.servers[1].append(b"first")
         await cluster.settle()
         leader = await cluster.wait_leader()
@@ -71,6 +73,7 @@ async def test_reads_that_come_with_a_batch_need_no_round_of_contact(autojump_cl
 async def test_a_deposed_leader_returns_nothing_outdated_behind_a_batch(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         leader = await cluster.wait_leader()
+        leader.load = 1.0
         await leader.append(b"before")
         cluster.cut_off(leader)
         leader.submit(b"late", when_asked=True)

@@ -17,7 +17,7 @@ def test_reads_share_a_barrier_and_wait_for_its_index():
     barriers.add(partial(passed.append, "one"))
     barriers.add(partial(passed.append, "two"))
     assert barriers.is_due
-    number = barriers.begin()
+    number = barriers.begin(now_us=0)
     assert not barriers.is_due
     barriers.confirm(number, read_index=10)
     barriers.release(9)
@@ -52,7 +52,7 @@ def test_after_a_slow_batch_reads_ask_the_leader_for_a_while():
     barriers.put_behind(slow, now_us=0)
     barriers.give_up_late_batches(BATCH_WAIT_US)
     barriers.put_behind(Submission(b"next", print), BATCH_WAIT_US + BATCH_PAUSE_US - 1)
-    barriers.confirm(barriers.begin(), read_index=10)
+    barriers.confirm(barriers.begin(now_us=0), read_index=10)
     slow.is_applied = True
     barriers.release(10)
     assert passed == ["read"]
@@ -65,13 +65,13 @@ def test_a_later_read_needs_a_later_barrier():
     passed = []
     barriers = ReadBarriers()
     barriers.add(partial(passed.append, "early"))
-    first = barriers.begin()
+    first = barriers.begin(now_us=0)
     barriers.add(partial(passed.append, "late"))
-    assert not barriers.is_due, "one at a time"
+    assert not barriers.is_due, "one at a time under load"
     barriers.confirm(first, 0)
     barriers.release(100)
     assert passed == ["early"]
-    barriers.confirm(barriers.begin(), 0)
+    barriers.confirm(barriers.begin(now_us=0), 0)
     barriers.release(100)
     assert passed == ["early", "late"]
 
@@ -80,11 +80,11 @@ def test_a_failed_barrier_is_requested_again_with_a_new_number():
     passed = []
     barriers = ReadBarriers()
     barriers.add(partial(passed.append, "early"))
-    first = barriers.begin()
+    first = barriers.begin(now_us=0)
     barriers.add(partial(passed.append, "late"))
     barriers.fail(first)
     assert len(barriers) == 2
-    second = barriers.begin()
+    second = barriers.begin(now_us=0)
     assert second != first
     barriers.confirm(first, 0)
     barriers.fail(first)
@@ -103,16 +103,16 @@ def test_withdrawn_reads_are_never_called_back():
     reads = {name: partial(passed.append, name) for name in "abcdef"}
     for name in "ab":
         barriers.add(reads[name])
-    barriers.confirm(barriers.begin(), 5)
+    barriers.confirm(barriers.begin(now_us=0), 5)
     for name in "cd":
         barriers.add(reads[name])
-    barriers.begin()
+    barriers.begin(now_us=0)
     for name in "ef":
         barriers.add(reads[name])
     barriers.forget({reads["a"], reads["c"], reads["d"], reads["e"]})
     assert len(barriers) == 2
     assert barriers.is_due, "no read waits for the current barrier"
-    barriers.confirm(barriers.begin(), 5)
+    barriers.confirm(barriers.begin(now_us=0), 5)
     barriers.release(5)
     assert passed == ["b", "f"]
 
@@ -135,10 +135,10 @@ class AnyOrder(RuleBasedStateMachine):
         self.barriers.add(partial(self.passed.append, self.added))
         self.added += 1
 
-    @precondition(lambda self: self.barriers.is_due)
+    @precondition(lambda self: self.barriers.gathering)
     @rule()
     def begin(self):
-        number = self.barriers.begin()
+        number = self.barriers.begin(now_us=0)
         assert number not in self.covers
         self.covers[number] = self.added
 

@@ -8,7 +8,8 @@ import attrs
 
 from raftnode.cluster_clock import ClusterClock
 from raftnode.network.proposals import Proposals, Propose
-from raftnode.sessions.log_appender import NEVER_US, LogAppender
+from raftnode.pacing import NEVER_US, Pacer
+from raftnode.sessions.log_appender import LogAppender
 from raftnode.sessions.proposer import Proposer
 from raftnode.sessions.replica import Replica
 from raftnode.sessions.submissions import Lane, Submission
@@ -64,6 +65,7 @@ class Server:
     raft: FakeRaft = attrs.field(init=False)
     machine: ListMachine = attrs.Factory(ListMachine)
     replica: Replica = attrs.field(init=False)
+    pacer: Pacer = attrs.field(init=False)
     appender: LogAppender = attrs.field(init=False)
     proposer: Proposer = attrs.field(init=False)
     sent: list[tuple[int, Proposals]] = attrs.Factory(list)
@@ -74,7 +76,9 @@ class Server:
         self.replica = Replica(self.machine)
         clock = ClusterClock(lambda: self.raft.now_us)
         raft = cast(Raft, self.raft)
-        self.appender = LogAppender(raft, self.replica, clock)
+        self.pacer = Pacer(lambda: self.raft.now_us, busy_us=lambda: 0)
+        self.pacer.rested_at_us = NEVER_US  # The server is saturated, unless a test says otherwise.
+        self.appender = LogAppender(raft, self.replica, clock, self.pacer)
         self.proposer = Proposer(
             raft, self.replica, self.appender, self.nonce, lambda to, what: self.sent.append((to, what))
         )

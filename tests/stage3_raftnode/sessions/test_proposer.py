@@ -115,6 +115,29 @@ def test_a_leader_lets_small_proposals_gather_until_the_last_round_is_committed(
     assert len(server.raft.take()) == 2
 
 
+def test_a_round_overlaps_the_last_one_once_the_leader_has_been_idle_for_long_enough() -> None:
+    server = leader()
+    server.pacer.rested_at_us = 700
+    for payload in (b"first", b"second", b"third"):
+        server.submit(payload)
+        server.propose()
+    assert server.deadline_us() == 700
+    server.raft.now_us = 700
+    server.propose()
+    assert [len(submit.entries) for submit in server.raft.submitted] == [1, 2]
+
+
+@pytest.mark.parametrize(("flush_us", "rounds"), [(2_000, 2), (10_000, 1)])
+def test_rounds_do_not_overlap_if_they_mostly_wait_for_the_disk(flush_us: int, rounds: int) -> None:
+    server = leader()
+    server.pacer.rested_at_us = 0
+    server.pacer.round_took(12_000, flush_us)
+    for payload in (b"first", b"second"):
+        server.submit(payload)
+        server.propose()
+    assert len(server.raft.submitted) == rounds
+
+
 def contended(round_us: int, *, forwarded: bool = False) -> Server:
     """A leader that has just committed a round of 10 bytes, during which a batch of 5 bytes arrived."""
     server = leader()

@@ -117,6 +117,29 @@ class BarrierReleasedEarly(BuggyServer):
         return ready
 
 
+class AnswerConfirmsLaterBarriers(BuggyServer):
+    """A read misses an acknowledged change, because it takes the answer to an earlier read that was still in flight."""
+
+    known_from = "tikv#7971"
+    conditions = (
+        "faults=none servers=5 delay-us-min=1000 delay-us-max=30000 clients=12 think-us=20000 "
+        "weights=8,0,3,0,0,0,0 files=1 users=0 past=0.0 transactions=0.0"
+    )
+    seconds = 5
+    _latest_barrier = 0
+
+    def steps(self, event: Event) -> Iterable[Event]:
+        """Remember the latest barrier."""
+        if isinstance(event, ReadBarrier):
+            self._latest_barrier = event.barrier
+        return (event,)
+
+    def drained(self, ready: Ready) -> Ready:
+        """Credit each answer to that barrier, which is harmless unless barriers overlap."""
+        ready.barriers = [BarrierConfirmed(self._latest_barrier, each.read_index) for each in ready.barriers]
+        return ready
+
+
 class TimeoutIgnored(BuggyServer):
     """When the leader dies, nobody takes over."""
 

@@ -23,6 +23,8 @@ class Host(Protocol):
     """The server that tasks run on."""
 
     clock: SkewedClock
+    busy_us: int
+    """How long it has computed in total."""
 
     def soon(self, action: Action) -> None:
         """Perform an action as soon as the server can."""
@@ -129,6 +131,7 @@ class SimulatedRuntime:
     def __init__(self, host: Host) -> None:
         self._host = host
         self.now_us: Callable[[], int] = host.clock.now_us
+        self.busy_us: Callable[[], int] = lambda: host.busy_us
         self.signal: Callable[[], Signal] = lambda: SimulatedSignal(host)
         self.run_blocking: RunBlocking = self._run_blocking
         self._tasks: list[_Task] = []

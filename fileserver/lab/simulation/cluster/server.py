@@ -335,6 +335,7 @@ class SimulatedServer:
         self.checkpoint_to_damage: bytes | None = None
         self.damaged_views: dict[bytes, DamagedView] = {}
         """By the name of their checkpoint, since the last start."""
+        self.busy_us = 0
         self.apply_us = environment.options.apply_us
         """The processor time that it takes to apply an entry."""
         self._is_new = environment.options.founders
@@ -537,6 +538,7 @@ class SimulatedServer:
             # The server does nothing else while it computes, or waits for a flush made in place.
             spent_us = self.disk.spent_us + self.work_us
             if spent_us:
+                self.busy_us += self.work_us
                 self.disk.spent_us = self.work_us = 0
                 self._disk_done_us = self.environment.loop.now_us + spent_us
                 self.ready_us = max(self.ready_us, self._disk_done_us)
@@ -888,6 +890,7 @@ class SimulatedServer:
         if len(self._messages) == 1:
             turn_us = self.environment.options.turn_us
             if turn_us:
+                self.busy_us += turn_us
                 self.at(self.environment.loop.now_us + turn_us, self._deliver)
             else:
                 self._deliver()
