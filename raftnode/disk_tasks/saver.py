@@ -36,6 +36,8 @@ from statemachine.interface.ready import Ready
 
 IN_PLACE_US_MAX = 3_000
 """If even the quicker saves take longer, saves are made in a thread."""
+BLOCKING_US_MAX = 700
+"""The same limit for the average, while a save in place would delay the answers to other requests."""
 ERRATIC_FACTOR = 4
 """Saves are also made in a thread if their average exceeds that limit by this factor."""
 FULL_DISK_RETRY_US = 250_000
@@ -118,12 +120,14 @@ class Saver:
         """Whether a small save would be made at once, and take little time."""
         return not (self._busy or self._queue or self.speed.is_slow())
 
-    def save(self, ready: Ready) -> None:
-        """Save a ready value, now or soon."""
+    def save(self, ready: Ready, *, delays_others: bool = False) -> None:
+        """Save a ready value, now or soon. With ``delays_others``, only a very fast disk may block the caller."""
         if self._busy or self._queue:
             self._enqueue(ready)
         elif not (ready.must_save or ready.chunks_received):
             self._saved(ready)
+        elif delays_others and self.speed.average_us > BLOCKING_US_MAX:
+            self._enqueue(ready)
         elif self._may_save_in_place(ready):
             self._save_in_place(ready)
         else:

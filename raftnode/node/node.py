@@ -618,7 +618,11 @@ class Node:
         if ready.entries_to_read:
             self._entry_reader.read(ready.entries_to_read)
         if ready.messages_after_save or ready.must_save or ready.chunks_received:
-            self._saver.save(ready)
+            is_overlapping = False
+            if self.raft.is_leader and self.raft.overlaps_reads and ready.stretches:
+                # An earlier round may be committed during this flush, and its clients shouldn't wait for that.
+                is_overlapping = ready.stretches[0].first_index > ready.commit_index + 1
+            self._saver.save(ready, delays_others=is_overlapping)
         if ready.barriers or ready.barriers_failed:
             self._settle_barriers(ready)
 

@@ -87,6 +87,7 @@ def main() -> None:
     directory = Path(sys.argv[1])
     del sys.argv[1 : sys.argv.index("fileserver") + 1]
     saver.IN_PLACE_US_MAX = 1 << 40  # The counts mustn't depend on the speed of the disk.
+    saver.BLOCKING_US_MAX = 1 << 40
     _stop_periodic_tasks()
     import_module("fileserver.cli.fileserver")
     _accept_gateways(directory)

@@ -10,7 +10,7 @@ from trio.testing import MockClock
 
 from raftnode.node.trio_runtime import monotonic_us
 from raftnode.pacing import MEMORY_US
-from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster
+from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster, run_inline
 
 TRIP_US = 10_000
 REQUESTS = 20
@@ -87,6 +87,30 @@ async def test_a_saturated_leader_has_one_round_in_flight_until_the_load_ends(
         await trio.sleep(MEMORY_US / 1e6)
         rounds = await measure(leader, kind)
         assert len(rounds) == REQUESTS
+
+
+@pytest.mark.parametrize(("flush_us", "uses_thread"), [(200, False), (2_000, True)])
+async def test_a_long_flush_does_not_block_a_leader_that_has_an_earlier_round_in_flight(
+    autojump_clock: MockClock, flush_us: int, uses_thread: bool
+) -> None:
+    calls = []
+
+    async def in_thread(*call):
+        calls.append(call)
+        return await run_inline(*call)
+
+    async with open_cluster(3, start=False) as cluster:
+        for server in cluster.servers.values():
+            server.run_blocking = in_thread
+        await cluster.start()
+        leader = await spread_out(cluster)
+        leader.node.disk_speed.average_us = flush_us
+        calls.clear()
+        leader.submit(b"first")
+        await trio.sleep(0.001)
+        assert not calls
+        await leader.append(b"second")
+        assert bool(calls) == uses_thread
 
 
 async def test_overlapping_barriers_do_not_set_the_cluster_clock_back(autojump_clock: MockClock) -> None:
