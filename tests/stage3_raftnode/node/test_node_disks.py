@@ -194,7 +194,7 @@ async def fill_up(cluster: Cluster, servers: Sequence[Server]) -> None:
     while not all(
         server.has_said("the disk is full: no new changes are taken until there is room") for server in servers
     ):
-        await cluster.others(*servers)[0].append(b"filling-%d" % number)
+        await cluster.others(*servers)[0].append(b"filling-%d" % number + bytes(100))
         number += 1
         assert number < 1000
 
@@ -282,7 +282,7 @@ async def test_all_servers_are_killed_while_their_disks_are_full(autojump_clock:
             segments_only(server.disk)
         number = 0
         while not all(server.node.refuses_changes for server in cluster.running):
-            await cluster.running[0].append(b"filling-%d" % number)
+            await cluster.running[0].append(b"filling-%d" % number + bytes(100))
             number += 1
         for server in cluster.running:
             server.submit(b"too much" + bytes(20_000))

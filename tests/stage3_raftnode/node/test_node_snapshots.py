@@ -417,7 +417,7 @@ async def test_a_transfer_goes_on_after_broken_connections_while_newer_snapshots
 async def test_old_entries_in_a_segment_are_no_reason_to_send_another_snapshot(autojump_clock: MockClock) -> None:
     """A segment of the log can be much larger than a small state and all changes during its transfer."""
     raft = Options(snapshot_chunk_bytes=200)
-    async with open_cluster(3, snapshot_log_bytes=100, raft=raft) as cluster:
+    async with open_cluster(3, seed=1, snapshot_log_bytes=100, raft=raft) as cluster:
         leader = await cluster.wait_leader()
         await append_one_by_one(leader, 50, b"early")
         follower = await behind(cluster)

@@ -121,7 +121,7 @@ class MembersUsedWhenCommitted(BuggyServer):
     """A server that has new members in its log still lets the old ones decide."""
 
     known_from = "thesis, 4.1"
-    conditions = CONDITIONS
+    conditions = "faults=members,partition fault-pause-us=200000"
 
     def drained(self, ready: Ready) -> Ready:
         """Return to the members that are committed."""
