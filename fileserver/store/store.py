@@ -221,7 +221,7 @@ class Store(State):
             self._summary_before_expiry = self._summary()
             self.change_upload((abandoned, self._extended(abandoned, clock_us)))  # It may have 10,000 parts.
             return False
-        due = self.table.count_due(clock_us) if self.table.may_expire else 0
+        due = self.table.count_due(clock_us, limit=EXPIRED_AT_ONCE + 1) if self.table.may_expire else 0
         if not due:
             # Expiries have to come first, since they change what the history drops.
             if trimming.next_trim_us(self.history) is None:
@@ -236,14 +236,14 @@ class Store(State):
     def _expire(self, files: int) -> None:
         if self.kept.rules.by_prefix:
             self._keep_expiring(files)
-        last_deadline_us, _, _ = self.table.deadlines[files - 1]
+        last_deadline_us, _, _ = self.table.deadlines.first(files)[-1]
         self.date_us = self.dates.date_batch(last_deadline_us, 0, self.date_us)
         self.history.add_expiries(self.table.expire(files))
         self.version += files
         trimming.trim(self.history, self.clock_us)
 
     def _keep_expiring(self, files: int) -> None:
-        deadlines, _, names = zip(*self.table.deadlines[:files], strict=True)
+        deadlines, _, names = zip(*self.table.deadlines.first(files), strict=True)
         for at in self.kept.rules.covered(names):
             name = names[at]
             deadline_us = deadlines[at]

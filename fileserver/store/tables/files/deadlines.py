@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
 from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
@@ -9,6 +11,10 @@ from fileserver.model.files import Name
 
 class Deadlines(SortedList):  # type: ignore[misc]
     """A sorted list that gives up its first entries at once. Deleting a slice would search for each of them."""
+
+    def first(self, count: int) -> list[tuple[int, int, Name]]:
+        """Return up to ``count`` entries. A slice may rebuild the positional index, which `pop_first` discards."""
+        return [*islice(self, count)]
 
     def pop_first(self, count: int) -> list[tuple[int, int, Name]]:
         """Remove and return the first entries. There must be that many."""

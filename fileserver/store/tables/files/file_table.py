@@ -11,6 +11,7 @@ Invariants
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import chain, islice, repeat
@@ -436,10 +437,12 @@ class FileTable:
         """Return the earliest deadline; None if no file expires."""
         return self.deadlines[0][0] if self.may_expire else None
 
-    def count_due(self, clock_us: int) -> int:
-        """Count the files that expire at ``clock_us`` or earlier."""
+    def count_due(self, clock_us: int, limit: int | None = None) -> int:
+        """Count the files that expire at ``clock_us`` or earlier. A limit bounds both the result and the work."""
         if not self.may_expire or self.deadlines[0][0] > clock_us:
             return 0
+        if limit is not None:
+            return bisect_left(self.deadlines.first(limit), (clock_us + 1,))
         due: int = self.deadlines.bisect_left((clock_us + 1,))
         return due
 
