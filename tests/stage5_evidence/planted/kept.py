@@ -9,6 +9,7 @@ from unittest.mock import patch
 import attrs
 
 from fileserver.model.rule_set import RuleSet
+from fileserver.store.commands import shortcut
 from fileserver.store.queries.due import Due
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.kept.file_change import FileChange
@@ -45,7 +46,7 @@ class FastPathKeepsNothing(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Forget the rules in the shortcut for writes."""
-        return patch.object(RuleTable, "covered", lambda _table, _names: [])
+        return patch.object(shortcut, "_with_rules", lambda _state, _writes, _authors: ())
 
 
 class PastShowsHalfATransaction(BuggyServer):
