@@ -24,6 +24,7 @@ from fileserver.server.frontends.line import LineConversation
 from raftnode.disk_tasks import saver
 from raftnode.eventloop import ticks
 from raftnode.node.node import Node
+from statemachine.roles.leader import majority_first
 
 NAMES: Final = ("calls", "turns", "polls", "receives", "sends", "flushes")
 """``calls`` are those of all functions, in Python or C, outside of Trio. They stand for processor time."""
@@ -88,6 +89,9 @@ def main() -> None:
     del sys.argv[1 : sys.argv.index("fileserver") + 1]
     saver.IN_PLACE_US_MAX = 1 << 40  # The counts mustn't depend on the speed of the disk.
     saver.BLOCKING_US_MAX = 1 << 40
+    # The limits are those of a busy leader, but counting makes the rounds too slow for it to notice the load.
+    majority_first.MajorityFirst._is_busy = True  # noqa: SLF001
+    majority_first.REVIEW_US = 500_000
     _stop_periodic_tasks()
     import_module("fileserver.cli.fileserver")
     _accept_gateways(directory)
