@@ -24,7 +24,10 @@ class Options:
     majority_first: bool = True
     """While busy, serve only the followers at once that a majority needs, and the others with the next heartbeat."""
     busy_round_us: int = 2_000
-    """A leader is busy while its rounds of reads and writes are less than this far apart on average."""
+    """A leader is busy while its rounds of reads and writes are less than this far apart on average.
+
+    After a short round of writes that no other overlapped, the distance counts from its end.
+    """
     withheld_bytes_max: int = 64 << 10
     """With this many bytes of entries withheld, all followers are served. They have to be in memory still."""
     may_found: bool = True

@@ -112,6 +112,28 @@ def test_all_are_served_under_moderate_load_and_in_short_bursts(event):
     assert load(raft, event, interval_us=MS, rounds=20) == {2, 3, 4, 5}
 
 
+@pytest.mark.parametrize(
+    ("round_ms", "pause_ms", "followers"), [(1, 0, 2), (3, 0, 2), (8, 1, 2), (3, 3, 4), (12, 0, 4)]
+)
+def test_a_lone_writer_makes_a_leader_busy_unless_it_pauses_or_rounds_are_long(round_ms, pause_ms, followers):
+    raft = idle_leader()
+    counts = []
+    for _ in range(100):
+        asked = submit(raft)
+        counts.append(len(asked))
+        accept(raft, *asked | contacted(step(raft, Timeout(), round_ms * MS)))
+        accept(raft, *contacted(step(raft, Timeout(), pause_ms * MS)))
+    assert set(counts[70:]) == {followers}
+
+
+def test_the_duration_of_overlapping_rounds_does_not_make_a_leader_busy():
+    raft = idle_leader()
+    for _ in range(100):
+        assert submit(raft) == submit(raft) == {2, 3, 4, 5}
+        step(raft, Timeout(), 6 * MS)
+        accept(raft, 2, 3, 4, 5)
+
+
 def test_few_large_batches_make_a_leader_busy():
     raft = idle_leader(withheld_bytes_max=1 << 20)
     assert load(raft, Submit((bytes(16_000),)), interval_us=5 * MS, rounds=15) == {2, 3}

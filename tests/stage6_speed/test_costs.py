@@ -64,14 +64,16 @@ class CountingServer(SimulatedServer):
     """Counts what all servers of its simulation do."""
 
     counts: Counts
+    is_saturated: bool
+    """Simulated requests take no CPU time, so a test of heavy load has to declare it."""
 
     def make_disk(self, seed: int) -> TimedDisk:
         return CountingDisk(seed, self.counts)
 
     def make_runtime(self) -> SimulatedRuntime:
-        """Report a saturated CPU, which is when costs matter. Simulated requests take no CPU time by themselves."""
         runtime = super().make_runtime()
-        runtime.busy_us = runtime.now_us
+        if self.is_saturated:
+            runtime.busy_us = runtime.now_us
         return runtime
 
     def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
@@ -87,7 +89,7 @@ class CountingServer(SimulatedServer):
 class CountingSimulation(Simulation):
     """Five servers without faults, one of which leads."""
 
-    def __init__(self, heartbeat_us: int) -> None:
+    def __init__(self, heartbeat_us: int, *, saturated: bool = False, delay_us: int = 200) -> None:
         self.counts = Counts()
         options = RunOptions(
             servers=SERVERS,
@@ -98,7 +100,7 @@ class CountingSimulation(Simulation):
             ),
             snapshot_log_bytes=64 << 20,
             request_timeout_us=15 * SECOND_US,
-            link_quality=LinkQuality(delay_us_max=201),
+            link_quality=LinkQuality(delay_us_min=delay_us, delay_us_max=delay_us + 1),
             faults=(),
             pause_between_faults_us=1,
             notices_crashes=1.0,
@@ -107,6 +109,7 @@ class CountingSimulation(Simulation):
 
         class Server(CountingServer):
             counts = self.counts
+            is_saturated = saturated
 
         super().__init__(1, options, NO_CLIENTS, server_class=Server)
         self.start()
@@ -167,12 +170,16 @@ def read(client: int) -> bytes:
     return b"read file-%d\r\n" % client
 
 
-@pytest.fixture
-def cluster() -> CountingSimulation:
+def quiet_cluster(*, saturated: bool) -> CountingSimulation:
     """Return a cluster whose heartbeats are too rare to be among the messages of a request."""
-    cluster = CountingSimulation(heartbeat_us=10 * SECOND_US)
+    cluster = CountingSimulation(heartbeat_us=10 * SECOND_US, saturated=saturated)
     cluster.cost_of(cluster.write, cluster.leader, clients=64)
     return cluster
+
+
+@pytest.fixture(params=[False, True], ids=["idle", "saturated"])
+def cluster(request: pytest.FixtureRequest) -> CountingSimulation:
+    return quiet_cluster(saturated=request.param)
 
 
 @pytest.mark.parametrize("clients", [1, 64])
@@ -203,8 +210,9 @@ def test_reads_that_arrive_together_share_one_round(cluster: CountingSimulation,
     assert at_leader["flushes"] == at_follower["flushes"] == 0, "nothing changes"
 
 
-def test_writes_that_keep_coming_share_messages_and_flushes(cluster: CountingSimulation) -> None:
+def test_writes_that_keep_coming_share_messages_and_flushes() -> None:
     """64 clients send 20 writes each, and so at different moments: they wait for the batch that is under way."""
+    cluster = quiet_cluster(saturated=True)
     for server in (cluster.leader, cluster.follower):
         cost = cluster.cost_of(cluster.write, server, clients=64, each=20, think_us=1_000)
         assert cost["flushes"] <= 400, "16 writes or more share each flush of the five servers"
@@ -212,8 +220,9 @@ def test_writes_that_keep_coming_share_messages_and_flushes(cluster: CountingSim
         assert cost["messages"] - cost["forwarded"] <= 200, "six writes or more share each of Raft's messages"
 
 
-def test_clients_that_return_at_once_stay_in_one_round(cluster: CountingSimulation) -> None:
+def test_clients_that_return_at_once_stay_in_one_round() -> None:
     """If they split into two groups that take turns, there are 600 flushes."""
+    cluster = quiet_cluster(saturated=True)
     for server in (cluster.leader, cluster.follower):
         cost = cluster.cost_of(cluster.write, server, clients=16, each=100, think_us=100)
         assert cost["flushes"] <= 525, "a majority, and now and then the others, flush once for a write of each client"
@@ -228,6 +237,15 @@ def test_a_lone_client_never_waits_for_others(cluster: CountingSimulation) -> No
         return cluster.loop.now_us - begun_us
 
     assert time_us(8) < 1.1 * time_us(1000)
+
+
+@pytest.mark.parametrize("delay_us", [200, 1_500, 3_000])
+def test_only_a_majority_flushes_each_write_of_a_client_that_never_pauses(delay_us: int) -> None:
+    """Even if it makes only a few hundred writes per second, and the leader's CPU is mostly idle."""
+    cluster = CountingSimulation(HEARTBEAT_US, delay_us=delay_us)
+    cluster.cost_of(cluster.write, cluster.leader, clients=1, each=50)
+    cost = cluster.cost_of(cluster.write, cluster.leader, clients=1, each=50)
+    assert cost["flushes"] <= 170, "three servers flush each write, and two flush once per heartbeat"
 
 
 def test_an_idle_cluster_sends_heartbeats_and_flushes_nothing() -> None:

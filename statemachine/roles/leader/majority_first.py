@@ -2,10 +2,10 @@
 
 Normally all of them, so the fastest majority answers each request, and a slow follower delays nobody.
 
-A busy leader is short of CPU time instead. It serves only the followers that a majority needs, which halves its
-messages. Requests then depend on each of those followers, so it reviews the choice every few milliseconds. If a write
-or a read has been waiting since the previous review, it serves everyone again. So does a leader whose followers are too
-far away to answer between two reviews.
+A leader is busy if its rounds are frequent, large, or back to back. It then serves only the followers that a majority
+needs, which halves its messages and spares the others a flush per round. Requests now depend on each chosen follower,
+so it reviews the choice every few milliseconds. If a write or a read has been waiting since the previous review, it
+serves everyone again. So does a leader whose followers are too far away to answer between two reviews.
 
 The choice affects only speed: commits and reads count the answers of all voters.
 """
@@ -43,6 +43,25 @@ class MajorityFirst:
         self._reviewed_index = 0
         self._reviewed_round = 0
         """The log's end and the latest round at the previous review."""
+        self._write_rounds = 0
+        """The rounds of new entries since the whole log was last committed."""
+        self._appended_at_us = 0
+
+    def appended(self, size_bytes: int) -> None:
+        """Count a round of new entries."""
+        self._write_rounds += 1
+        self._appended_at_us = self._raft.now_us
+        self.add_load(size_bytes)
+
+    def all_committed(self) -> None:
+        """Count the duration of a short round as load, if no other overlapped it.
+
+        Clients that wait for each reply can't write faster than the disks flush, so their rate understates the load.
+        """
+        duration_us = self._raft.now_us - self._appended_at_us
+        if self._write_rounds == 1 and duration_us < REVIEW_US:
+            self._drained_at_us += duration_us
+        self._write_rounds = 0
 
     def add_load(self, size_bytes: int) -> None:
         """Count a round of reads or of new entries. Begin the reviews if that makes the leader busy."""

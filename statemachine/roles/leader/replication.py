@@ -413,7 +413,7 @@ class Replication:
     def appended(self, size_bytes: int) -> None:
         """Note that the leader's log has grown."""
         self._withheld_bytes += size_bytes
-        self.majority_first.add_load(size_bytes)
+        self.majority_first.appended(size_bytes)
         self.is_due = True
 
     def await_commit(self, servers: frozenset[ServerId]) -> None:
@@ -430,6 +430,8 @@ class Replication:
 
     def committed(self, by: ServerId) -> None:
         """Note that a server's save has raised the commit index. Serve that server at once, instead of a slower one."""
+        if self._raft.commit_index == self._raft.log.last_index:
+            self.majority_first.all_committed()
         if by in self.majority_first.deferred:
             self.majority_first.prefer_fastest()
             self.is_due = True
