@@ -16,7 +16,7 @@ from fileserver.model.values import value
 class Reason(Enum):
     """Why a request failed. Each value is a template for the error's details.
 
-    Never reword a released value: clients recognise the reason by its text. See "Releases" in CONTRIBUTING.md.
+    Never reword a released value: clients recognise the reason by its text. See docs/development/releases.md.
     """
 
     OTHER = "{}"

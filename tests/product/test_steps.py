@@ -22,7 +22,9 @@ def commands_in(group, prefix=""):
 
 def test_each_command_has_a_step_or_a_reason():
     covered = {command for step in STEPS.values() for command in step.runs}
-    assert sorted({*commands_in(fs.main)} - covered) == sorted(COMMANDS_WITHOUT_STEP), "see CONTRIBUTING.md"
+    assert sorted({*commands_in(fs.main)} - covered) == sorted(COMMANDS_WITHOUT_STEP), (
+        "see docs/development/extending.md"
+    )
     assert covered <= {*commands_in(fs.main)}
 
 

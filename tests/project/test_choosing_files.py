@@ -80,7 +80,7 @@ def test_commands_get_their_files_from_select():
         for name in bypasses_in(path.read_text())
     }
     known = SHOW_EVERY_FILE | DO_AS_TOLD | SAVE_EVERYTHING | ASK_FOR_KINDS
-    assert sorted(found - known) == [], 'use select, as "Choosing files" in CONTRIBUTING.md shows'
+    assert sorted(found - known) == [], 'use select, as "Choosing files" in docs/development/extending.md shows'
     assert sorted(known - found) == [], "remove these exceptions"
 
 

@@ -1,4 +1,4 @@
-"""The examples in CONTRIBUTING.md work as they are written."""
+"""The examples in docs/development/extending.md work as they are written."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def insert(file: Path, before: str, code: str) -> None:
 
 
 def examples_in(heading: str) -> list[str]:
-    section = (ROOT / "CONTRIBUTING.md").read_text().partition(f"## {heading}")[2].partition("\n## ")[0]
+    section = (ROOT / "docs/development/extending.md").read_text().partition(f"## {heading}")[2].partition("\n## ")[0]
     return [*map(textwrap.dedent, re.findall(r"```\w+\n(.*?) *```", section, re.DOTALL))]
 
 

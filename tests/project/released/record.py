@@ -1,7 +1,7 @@
 """Print what a checkout offers to programs and to other servers, one fact per line.
 
-Facts are phrased so that a compatible change only adds lines. CONTRIBUTING.md says how to record a release. Arguments
-limit the record to some subjects, for releases that didn't declare the others.
+Facts are phrased so that a compatible change only adds lines. docs/development/releases.md says how to record a
+release. Arguments limit the record to some subjects, for releases that didn't declare the others.
 """
 
 # ruff: noqa: PLC0415 - each subject imports what only some releases have

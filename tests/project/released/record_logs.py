@@ -1,4 +1,4 @@
-"""Record what the store of a checkout does with random logs, for test_logs.py. CONTRIBUTING.md says when.
+"""Record what the store of a checkout does with random logs, for test_logs.py. See docs/development/releases.md.
 
 The argument is the file to write. For each log it has the batches with their cluster versions, times, results and
 state hashes, and a snapshot of the final state. The commands follow from their declarations. They name the same few

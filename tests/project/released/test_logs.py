@@ -22,7 +22,7 @@ from tests.stage1_fileserver.store.store_commands import decoded, new_store, res
 
 FOLDER = Path(__file__).parent
 RELEASES = sorted(path.stem for path in FOLDER.glob("*.txt"))
-ADVICE = "only the open cluster version may change; see Releases in CONTRIBUTING.md"
+ADVICE = "only the open cluster version may change; see docs/development/releases.md"
 
 
 @cache

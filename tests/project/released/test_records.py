@@ -27,7 +27,7 @@ def today():
 @pytest.mark.linux("fs lock, the mount and process metrics")
 def test_what_was_released_still_holds(today, release):
     broken = "\n".join(sorted(RECORDS[release] - today))
-    assert not broken, f"programs or servers of {release} rely on these; see Releases in CONTRIBUTING.md:\n{broken}"
+    assert not broken, f"programs or servers of {release} rely on these; see docs/development/releases.md:\n{broken}"
 
 
 def test_no_command_is_added_to_a_released_cluster_version():
@@ -41,13 +41,13 @@ def finished_in(changelog):
 
 
 def test_users_get_exactly_the_recorded_cluster_versions():
-    assert f"cluster version {RELEASED_VERSION}" in RELEASED, "record the release; see Releases in CONTRIBUTING.md"
+    assert f"cluster version {RELEASED_VERSION}" in RELEASED, "record the release; see docs/development/releases.md"
     assert f"cluster version {RELEASED_VERSION + 1}" not in RELEASED, "raise RELEASED_VERSION"
 
 
 def test_a_build_with_an_open_cluster_version_is_a_development_build():
     """Only the commit that is a release may lack an open version, so the commit before it must not have finished it."""
-    advice = "open the next cluster version; see Releases in CONTRIBUTING.md"
+    advice = "open the next cluster version; see docs/development/releases.md"
     release = FIRST_RELEASES[SUPPORTED_VERSION]
     if release in finished_in((ROOT / "CHANGELOG.md").read_text()):
         command = ["git", "-C", ROOT, "show", "HEAD~:CHANGELOG.md"]
@@ -61,11 +61,11 @@ def test_a_build_with_an_open_cluster_version_is_a_development_build():
 
 def test_a_build_shares_a_cluster_with_the_release_before_the_latest():
     """Users who update their checkout to get a release get the later commits too."""
-    assert RELEASED_VERSION - PREVIOUS_VERSION in {1, 2}, "see Releases in CONTRIBUTING.md"
+    assert RELEASED_VERSION - PREVIOUS_VERSION in {1, 2}, "see docs/development/releases.md"
 
 
 def test_the_recipes_use_the_open_cluster_version():
-    versions = re.findall(r"(?:since=|VERSION_)(\d+)", (ROOT / "CONTRIBUTING.md").read_text())
+    versions = re.findall(r"(?:since=|VERSION_)(\d+)", (ROOT / "docs/development/extending.md").read_text())
     assert {*map(int, versions)} == {SUPPORTED_VERSION}
 
 

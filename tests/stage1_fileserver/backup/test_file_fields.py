@@ -131,4 +131,4 @@ def test_released_clients_get_no_later_fields():
         with socket.create_connection((address.host, address.port), 30) as connection:
             connection.sendall(b"salvage-all 1\r\nquit\r\n")
             with connection.makefile("rb") as replies:
-                assert re.findall(rb" #(\S+)", replies.read()) == [b"3,4"], "see Adding a field in CONTRIBUTING.md"
+                assert re.findall(rb" #(\S+)", replies.read()) == [b"3,4"], "see docs/development/extending.md"
