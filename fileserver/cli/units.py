@@ -95,6 +95,11 @@ class WholeDuration(click.IntRange):
             value = int(seconds)
         return int(super().convert(value, param, ctx))
 
+    def _describe_range(self) -> str:
+        if self.min is None and self.max is None:
+            return ""  # Click's help would show "x<=None".
+        return super()._describe_range()
+
 
 class Count(PlainNumber):
     """A number of things, in which k stands for a thousand and M for a million."""
