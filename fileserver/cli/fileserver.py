@@ -82,20 +82,20 @@ log = logging.getLogger(__name__)
     "--dir",
     "directory",
     type=PathOption(path_type=Path, file_okay=False),
-    help="The directory that init or join has prepared. With --config, keep the server's files in DIR/server-N, or in "
+    help="The directory prepared by init or join. With --config, keep the server's files in DIR/server-N, or in "
     "DIR if that is its name. Default: next to the configuration.",
 )
 @click.option(
     "--listen",
     metavar="HOST",
-    help="Listen on this host, with the ports of the configuration; '*' means all IPv4 and IPv6 addresses, as in a "
-    "container. Default: the server's hosts there.",
+    help="Listen on this host, on the configured ports; '*' means all IPv4 and IPv6 addresses, which suits "
+    "containers. Default: the server's configured hosts.",
 )
 @click.option(
     "--wait",
     is_flag=True,
-    help="As in a container, wait while the server is removed or replaced. Without --config, also wait until init or "
-    "join has prepared DIR.",
+    help="For containers: wait instead of exiting while the server is removed or replaced. Without --config, also "
+    "wait until init or join has prepared DIR.",
 )
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")
 @click.option("--check-config", is_flag=True, help="Only check the configuration and the certificates.")
@@ -120,12 +120,12 @@ def main(
 ) -> None:
     """Run one file server in the foreground.
 
-    With --dir alone it is the server that init or join has prepared there. With --config and --id it is a server of a
-    cluster that was configured by hand. It logs to server.log among its files, and also to standard error if that is a
-    terminal. With --alone it is a single server without an HTTP port, which loses its files when it ends. It logs
-    to standard error.
+    With only --dir, run the server that init or join prepared there. With --config and --id, run a server of a manually
+    configured cluster. Both log to server.log in the server's directory, and also to standard error if that is a
+    terminal. With --alone, run a single in-memory server, which has no HTTP port, logs to standard error, and loses its
+    files on exit.
 
-    The commands check and recover are for the files of a stopped server.
+    The check and recover commands work on the data of a stopped server.
     """
     if (command := context.invoked_subcommand) is not None:
         if command in (init.name, join.name) and any(context.params.values()):

@@ -35,13 +35,12 @@ CONTENT_ADVICE: Final = (
 @DIRECTORY
 @DIRECTORY_OPTION
 def check(argument: Path | None, option: Path | None) -> None:
-    """Check the files of a stopped server, and say what is damaged.
+    """Check a stopped server's files for corruption.
 
-    DIR is the server's directory, or one that has those of several servers. Nothing is changed. All content is read,
-    which can take a while. The last entry of each server shows which one is most up to date: the one with the
-    highest term, or else with the highest number.
+    DIR is a server's directory, or the parent of several. Nothing is changed. All content is read, which can take a
+    while. To find the most up-to-date server, compare the last entries: the highest term wins, then the highest number.
 
-    Exit status: 0 if no file is damaged, 1 otherwise, and 2 if a server is running or DIR has no files of a server.
+    Exit status: 0 if no file is damaged, 1 otherwise, and 2 if a server is running or DIR contains no server data.
     """
     is_damaged = is_unusable = False
     for directory in directories_of(argument, option):

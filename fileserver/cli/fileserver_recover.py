@@ -43,18 +43,18 @@ ELECTION_SECONDS: Final = 3.0
 @click.command()
 @DIRECTORY
 @DIRECTORY_OPTION
-@config_option(help="cluster.json, if the server has another address now or its files are of a version before 0.2.0.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@config_option(help="cluster.json, if the server's address has changed or its data predates release 0.2.0.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 def recover(argument: Path | None, option: Path | None, config_file: Path | None, yes: bool) -> None:
-    """Make a new cluster of one server, whose files are in DIR.
+    """Create a new single-server cluster from the data in DIR.
 
-    This is the last resort if a majority of the servers is lost for good. It keeps all files as this server has them.
-    Changes that it hadn't received yet are lost, even if clients were told that they had succeeded. If several servers
-    are left, use the most up-to-date one: bin/fileserver check shows the last entry of each.
+    This is the last resort if a majority of the servers is permanently lost. It keeps this server's copy of all files.
+    Changes that the server hadn't received are lost, even if they were acknowledged to clients. If several servers
+    survive, use the most up-to-date one: bin/fileserver check shows the last entry of each.
 
     Then start the server, and add others with bin/fs members add. They have to start with empty directories.
 
-    It refuses while the cluster has a leader, even if DIR is only a copy.
+    The command refuses to run while the cluster has a leader, even if DIR is only a copy.
 
     Exit status: 0 if the new cluster is complete, and 5 if it was created but the content of some files is missing.
     1 if the server's data can't be used or you don't confirm, and 2 for other refusals.

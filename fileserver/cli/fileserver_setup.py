@@ -70,7 +70,7 @@ def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option(
             "--port",
             type=click.IntRange(1, LAST_PORT),
-            help=f"The client port, from which the other ports follow.  [default: {DEFAULT_PORT}]",
+            help=f"The client port. The other ports are derived from it.  [default: {DEFAULT_PORT}]",
         ),
         click.option(
             "--listen",
@@ -98,16 +98,18 @@ def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
     multiple=True,
     metavar="HOST",
     callback=_check_aliases,
-    help="A further name by which clients reach any server, such as a load balancer's. It becomes one of http_hosts, "
-    "which all certificates name. Repeat it for several.",
+    help="An additional host name that clients use to reach any server, such as a load balancer's. It is added to "
+    "http_hosts, and so to every certificate. Can be repeated.",
 )
-@click.option("--admin-token-file", metavar="FILE", help="Give the admin the token in this file, not a random one.")
+@click.option(
+    "--admin-token-file", metavar="FILE", help="Read the admin's token from this file instead of generating one."
+)
 @click.option(
     "--certificate-lifetime",
     "lifetime_seconds",
     type=WholeDuration(CERTIFICATE_LIFETIME_SECONDS_MIN, CERTIFICATE_LIFETIME_SECONDS_MAX),
     default=CERTIFICATE_LIFETIME_SECONDS,
-    help="How long the servers' certificates are valid. They renew them by themselves.  [default: 90d]",
+    help="How long the servers' certificates are valid. They are renewed automatically.  [default: 90d]",
 )
 def init(
     directory: Path,
@@ -121,8 +123,8 @@ def init(
 ) -> None:
     """Prepare the first server of a new cluster, with TLS and the user admin.
 
-    It prints the admin's token, which can't be shown again, and a token for join, which is valid for an hour. If the
-    directory is prepared already, nothing changes.
+    It prints the admin's token, which can't be shown again, and a join token, which is valid for an hour. If the
+    directory is already prepared, nothing changes.
     """
     from fileserver.setup import addresses, founding  # noqa: PLC0415
 
@@ -156,7 +158,7 @@ def init(
     "replaces",
     type=click.IntRange(1),
     metavar="ID",
-    help="Take the place of this server, which leaves the cluster once the new one has caught up.",
+    help="Replace this server, which leaves the cluster once the new one has caught up.",
 )
 def join(
     token_words: tuple[str, ...],
@@ -168,9 +170,10 @@ def join(
     as_service: bool,
     replaces: int | None,
 ) -> None:
-    """Prepare a further server of a cluster, with a token from init or from bin/fs members invite.
+    """Prepare an additional server, using a join token from init or bin/fs members invite.
 
-    The server gets its vote once it runs and has caught up. If the directory is prepared already, nothing changes.
+    The server becomes a voter once it is running and has caught up. If the directory is already prepared, nothing
+    changes.
     """
     from fileserver.setup import addresses, joining  # noqa: PLC0415
 

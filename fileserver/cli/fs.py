@@ -116,10 +116,10 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     cls=FileClient,
     commands=LazyCommands(MODULES),
     context_settings=CONTEXT_SETTINGS,
-    epilog="Exit status: 0 success; 1 no such file; 2 wrong usage, a malformed request, or no permission; 3 the file "
-    "has another version, another client has the lock, or the folder exists; 4 no server executed the request, and "
-    "nothing was changed; 5 the outcome is unknown, or only a part is done; 6 the request was executed, but its output "
-    "can't be written.",
+    epilog="Exit status: 0 success; 1 no such file; 2 usage error, malformed request, or permission denied; 3 "
+    "version mismatch, lock held by another client, or folder already exists; 4 no server executed the "
+    "request, and nothing was changed; 5 outcome unknown, or only partly done; 6 the request was executed, "
+    "but its output couldn't be written.",
 )
 @click.option(
     "--servers",
@@ -127,9 +127,9 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     envvar=variable_for("servers"),
     default=default_servers,
     metavar="HOST[:PORT],...",
-    help="Servers to try in this order, separated by commas or spaces; PORT is 8080 if left out. Default: the "
-    "environment variable QUINTET_SERVERS, or else those that login has stored, or else the cluster that has a server "
-    "on this machine. QUINTET_DIR names the directory of a server that isn't found.",
+    help="Servers to try, in order, separated by commas or spaces. PORT defaults to 8080. Default: the environment "
+    "variable QUINTET_SERVERS, then the saved login, then the cluster of a server on this machine. If that "
+    "server isn't detected, set QUINTET_DIR to its directory.",
 )
 @click.option(
     "--timeout",
@@ -137,23 +137,23 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     metavar="TIME",
     default=library.DEFAULT_TIMEOUT_SECONDS,
     show_default=True,
-    help="Give up after this time without progress: seconds, or such as 2m.",
+    help="Give up after this long without progress, in seconds or with a unit, such as 2m.",
 )
 @_file_option(
     "ca",
-    "Use TLS, with servers whose certificates this authority has signed. Not needed on the machine of a server, "
-    "if you can read its files.",
+    "Use TLS, and verify the servers against this CA certificate. Not needed on a server's own machine if you "
+    "can read its files.",
 )
-@_file_option("cert", "Your own certificate, if the servers want one.")
-@_file_option("key", "Its key, if that is in another file.")
+@_file_option("cert", "Client certificate, if the servers require one.")
+@_file_option("key", "Private key for --cert, if it is in a separate file.")
 @click.option(
     "--user",
     envvar=variable_for("user"),
     metavar="NAME",
-    help="Sign in as this user, with the token from QUINTET_TOKEN or --token-file. The user operator needs none on the "
-    "machine of a server, if you can read the server's files. Default: QUINTET_USER.",
+    help="Sign in as this user, with the token from QUINTET_TOKEN or --token-file. The user operator needs no "
+    "token on a server's own machine if you can read the server's files. Default: QUINTET_USER.",
 )
-@_file_option("token-file", "A file with the token of --user; - is standard input.")
+@_file_option("token-file", "Read the token for --user from this file; - is standard input.")
 @click.pass_context
 def main(
     context: click.Context,
@@ -165,7 +165,7 @@ def main(
     user: str | None,
     token_file: str | None,
 ) -> None:
-    """Read and change the files of a cluster."""
+    """Read and write files in a cluster, and manage it."""
     if not servers:
         raise click.UsageError("--servers names no server")
     if key and not cert:
@@ -194,7 +194,7 @@ EXPIRES = click.option(
     type=WholeDuration(min=0),
     default=0,
     metavar="TIME",
-    help="Time to live, in seconds or such as 1h; 0 means forever (the default).",
+    help="Time to live, in seconds or with a unit, such as 1h; 0 means forever (the default).",
 )
 
 
@@ -210,7 +210,7 @@ def read(
 ) -> None:
     """Print a file's content unchanged.
 
-    On a terminal it is printed only if it is text, because control characters can disturb the terminal.
+    Only text is printed to a terminal, because control characters can garble the display.
     """
     if version is not None and at is not None:
         raise click.UsageError("--version and --at can't be combined")
@@ -227,7 +227,7 @@ def read(
 def cat(cluster: ClusterAccess, names: tuple[str, ...], force: bool) -> None:
     """Print the content of files, one after the other.
 
-    Each is printed as by read. A missing file is reported, and the others are still printed.
+    Each file is printed as with read. Missing files are reported, and the rest are still printed.
     """
     exit_status = Exit.OK
     with cluster.connected() as client:
@@ -291,7 +291,7 @@ def write(cluster: ClusterAccess, name: str, content: bytes | Readable, expires:
 def cas(
     cluster: ClusterAccess, name: str, version: int, content: bytes | Readable, expires: int, keep_expiry: bool
 ) -> None:
-    """Write a file only if it has VERSION.
+    """Write a file only if it is at VERSION (compare-and-swap).
 
     Print the new version. With VERSION 0 the file is written only if it doesn't exist.
     """
@@ -322,11 +322,11 @@ def incr(cluster: ClusterAccess, name: str, by: int, expires: int) -> None:
     "--expires",
     type=WholeDuration(min=0),
     metavar="TIME",
-    help="Time to live, in seconds or such as 1h; 0 means forever. Default: unchanged.",
+    help="Time to live, in seconds or with a unit, such as 1h; 0 means forever. Default: unchanged.",
 )
 @click.pass_obj
 def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires: int | None) -> None:
-    """Append to a file, creating it if needed, and print its version."""
+    """Append to a file, or create it, and print its version."""
     with cluster.connected() as client:
         print(client.append(os.fsencode(name), content, expires_in_seconds=expires))
         warn_of_odd_name(client, name)
@@ -337,7 +337,7 @@ def append(cluster: ClusterAccess, name: str, content: bytes | Readable, expires
 @click.argument("version", type=PlainNumber(), required=False)
 @click.pass_obj
 def delete(cluster: ClusterAccess, name: str, version: int | None) -> None:
-    """Delete a file; with VERSION, only if it has that version."""
+    """Delete a file; with VERSION, only if the version matches."""
     with cluster.connected() as client:
         client.delete(find_name(client, name, destroys=True), version)
 
@@ -347,7 +347,7 @@ def delete(cluster: ClusterAccess, name: str, version: int | None) -> None:
 @click.argument("seconds", type=WholeDuration(min=0))
 @click.pass_obj
 def touch(cluster: ClusterAccess, name: str, seconds: int) -> None:
-    """Let a file expire in SECONDS from now.
+    """Set a file to expire SECONDS from now.
 
     SECONDS can also be a duration such as 1h, and 0 means never. The content and the version don't change.
     """

@@ -37,21 +37,21 @@ DEFAULT_HOST: Final = "127.0.0.1"
     "--port", type=click.IntRange(1, 65535), help=f"Client port of the first server.  [default: {DEFAULT_PORT}]"
 )
 @click.option("--host", help=f"Address to listen on.  [default: {DEFAULT_HOST}]")
-@click.option("--tls", is_flag=True, help="Encrypt all connections, with certificates made in DIR/certificates.")
+@click.option("--tls", is_flag=True, help="Encrypt all connections, with certificates generated in DIR/certificates.")
 @click.option("--open", "is_open", is_flag=True, help="Don't warn if anybody on the network can use the files.")
 def main(nodes: int | None, directory: Path, port: int | None, host: str | None, tls: bool, is_open: bool) -> None:
     """Start a cluster of file servers on this machine, one process each, and stay in the foreground.
 
-    Server i, from 1, has the client port PORT+i-1, the HTTP port PORT+100+i-1, the memcached port PORT+200+i-1, the S3
-    port PORT+300+i-1 and the peer port PORT+1000+i-1. A line that begins with "cluster ready" is printed once all
-    servers are ready. It says where the data is and how to connect. SIGINT (^C) or SIGTERM stops them cleanly; another
-    one more than a second later kills them. If this program is killed with SIGKILL, the servers keep running, and the
-    next start on the same directory says how to stop them.
+    Server i, counting from 1, uses the client port PORT+i-1, the HTTP port PORT+100+i-1, the memcached port
+    PORT+200+i-1, the S3 port PORT+300+i-1 and the peer port PORT+1000+i-1. A line that begins with "cluster ready" is
+    printed once all servers are ready. It says where the data is and how to connect. SIGINT (^C) or SIGTERM stops them
+    cleanly; another one more than a second later kills them. If this program is killed with SIGKILL, the servers keep
+    running, and the next start on the same directory says how to stop them.
 
-    Start it again with the same --dir to continue with the data there. Options that you leave out keep their values;
-    another --port or --host moves the cluster, and another --nodes adds servers or removes the last ones. A server that
-    ends is reported and not restarted; start it again with bin/fileserver, and it is stopped together with the others.
-    The configuration is in DIR/cluster.json, and server i has its log in DIR/server-i/server.log and its process id in
+    Run it again with the same --dir to reuse the data. Omitted options keep their previous values. Changing --port or
+    --host moves the cluster, and changing --nodes adds servers or removes the last ones. A server that exits is
+    reported but not restarted; if you restart it with bin/fileserver, it is still stopped together with the others. The
+    configuration is in DIR/cluster.json. Server i logs to DIR/server-i/server.log, and writes its process id to
     DIR/server-i/pid.
     """
     if is_open:

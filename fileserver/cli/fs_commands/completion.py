@@ -83,7 +83,7 @@ complete -c quintet-fs -f -a '(__quintet_fs)'
 @click.command()
 @click.argument("shell", type=click.Choice([*_SCRIPTS]))
 def completion(shell: str) -> None:
-    """Print the script for tab completion in a shell.
+    """Print a shell's tab completion script.
 
     It completes commands, options, and the names of files in the cluster.
 

@@ -60,8 +60,8 @@ AT: Final = click.option(
     type=_When(),
     metavar="WHEN",
     is_eager=True,  # --skip-unknown looks at it.
-    help="An instant of the past (see keep): a version, a date such as '2026-05-04 09:00', which is in local time "
-    "unless it names a zone, or an age such as 2h.",
+    help="A point in time (see keep): a version, a date such as '2026-05-04 09:00' (local time unless it includes "
+    "a time zone), or an age such as 2h.",
 )
 
 
@@ -76,7 +76,7 @@ SKIP_UNKNOWN: Final = click.option(
     "skips_unknown",
     is_flag=True,
     callback=_require_at,
-    help="With --at: name the files whose state at that instant isn't known, leave them alone, and do the rest.",
+    help="With --at, report and skip files whose state at that time is unknown.",
 )
 
 

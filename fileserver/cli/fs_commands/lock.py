@@ -31,23 +31,26 @@ _LEASE_SECONDS_MAX: Final = 86_400
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option(
-    "--wait", type=Duration(min=0), metavar="TIME", help="Wait no longer: seconds, or such as 5m. Default: forever."
+    "--wait",
+    type=Duration(min=0),
+    metavar="TIME",
+    help="How long to wait for the lock, in seconds or with a unit, such as 5m. Default: forever.",
 )
 @click.option(
     "--lease",
     type=WholeDuration(1, _LEASE_SECONDS_MAX),
     default=10,
     metavar="TIME",
-    help="Let others have the lock this long after its last renewal. Default: 10s.",
+    help="The lock expires this long after its last renewal. Default: 10s.",
 )
 @click.pass_obj
 def lock(cluster: ClusterAccess, name: str, command: Sequence[str], wait: float | None, lease: int) -> None:
     """Run a command on one machine at a time.
 
-    COMMAND runs while this client holds the lock NAME, which nobody else can have then. Put -- before COMMAND. The exit
-    status is that of COMMAND, or 3 if another client has the lock for longer than --wait. If the lock can't be renewed,
-    COMMAND is ended before others can have it, and the exit status is 5. Processes that COMMAND leaves behind are
-    always ended. The environment variable QUINTET_LOCK_VERSION has the lock's version, which is a fencing token.
+    COMMAND runs while this client holds the exclusive lock NAME. Put -- before COMMAND. The exit status is COMMAND's,
+    or 3 if another client holds the lock for longer than --wait. If the lock can't be renewed, COMMAND is killed before
+    another client can acquire it, and the exit status is 5. Processes that COMMAND leaves behind are always killed. The
+    environment variable QUINTET_LOCK_VERSION contains the lock's version, for use as a fencing token.
     """
     cluster.follow_rotations()
     with cluster.connected() as client, ExitStack() as stack:

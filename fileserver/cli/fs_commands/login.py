@@ -49,26 +49,31 @@ def _parse_fingerprint(_context: click.Context, _option: click.Parameter, text: 
 @click.argument("addresses", nargs=-1, type=AddressList(), metavar="[HOST[:PORT]]...")
 @click.option("--servers", type=AddressList(), hidden=True)
 @click.option("--user", metavar="NAME", help="Sign in as this user. Default: QUINTET_USER.")
-@click.option("--token-file", type=PathOption(), metavar="FILE", help="Default: QUINTET_TOKEN, or else ask for it.")
+@click.option(
+    "--token-file",
+    type=PathOption(),
+    metavar="FILE",
+    help="Read the token from this file. Default: QUINTET_TOKEN, or a prompt.",
+)
 @click.option(
     "--fingerprint",
     "expected",
     callback=_parse_fingerprint,
     metavar="sha256:HEX",
-    help="Trust the servers' authority if it has this fingerprint, which bin/fileserver init has printed.",
+    help="Trust the servers' CA if it matches this fingerprint, as printed by bin/fileserver init.",
 )
-@click.option("--ca", type=PathOption(), metavar="FILE", help="Trust the authority in this file, and store a copy.")
-@click.option("--cert", type=PathOption(), metavar="FILE", help="Your own certificate. Only its path is stored.")
-@click.option("--key", type=PathOption(), metavar="FILE", help="Its key, if that is in another file.")
+@click.option("--ca", type=PathOption(), metavar="FILE", help="Trust this CA certificate, and save a copy.")
+@click.option("--cert", type=PathOption(), metavar="FILE", help="Client certificate. Only its path is saved.")
+@click.option("--key", type=PathOption(), metavar="FILE", help="Private key for --cert, if it is in a separate file.")
 @click.pass_context
 def login(context: click.Context, /, addresses: Sequence[Sequence[Address]], expected: str | None, **own: Any) -> None:
-    """Store how to reach a cluster, so that later commands need no options.
+    """Save the connection settings for later commands.
 
-    This checks the servers, the authority, the user and the token, and then stores them in ~/.config/quintet, or under
-    XDG_CONFIG_HOME. One server is enough, since it names the others. Options and environment variables take precedence
-    over the login, and commands that name other servers ignore it.
+    This verifies the servers, CA, user and token, and saves them in ~/.config/quintet, or under XDG_CONFIG_HOME. One
+    server is enough, since the others are discovered through it. Options and environment variables override the login,
+    and commands that specify other servers ignore it.
 
-    Without --fingerprint or --ca, you are asked to confirm the authority's fingerprint.
+    Without --fingerprint or --ca, you are asked to confirm the CA's fingerprint.
     """
     program = context.find_root()
     options = program.params | {name: value for name, value in own.items() if value}
@@ -168,7 +173,7 @@ def _checked(new: Login, token_file: str | None, timeout: float) -> Login:
 
 @click.command()
 def logout() -> None:
-    """Remove what login has stored. The token itself stays valid."""
+    """Delete the saved login. The token itself stays valid."""
     try:
         print("logged out" if login_file.remove() else "there is no stored login")
     except OSError as error:

@@ -45,15 +45,15 @@ _DISK_TEMPORARY: Final = "/var/tmp"
 @click.command()
 @click.argument("paths", nargs=-1, metavar="[FOLDER] DIR")
 @click.option("--read-only", is_flag=True, help="Refuse all changes.")
-@click.option("--allow-other", is_flag=True, help="Let other users of this machine in, as the files' modes allow.")
-@click.option("--cached", is_flag=True, help="Read faster, but see other machines' changes some milliseconds later.")
+@click.option("--allow-other", is_flag=True, help="Allow access by other local users, subject to file permissions.")
+@click.option("--cached", is_flag=True, help="Read faster, but see other machines' changes a few milliseconds later.")
 @AT
 @SKIP_UNKNOWN
 @click.option(
     "--spool",
     type=PathOption(path_type=Path),
     metavar="DIR",
-    help=f"Where large writes wait until they are saved. Default: TMPDIR, or else {_DISK_TEMPORARY}.",
+    help=f"Directory that buffers large writes until they are saved. Default: TMPDIR, or else {_DISK_TEMPORARY}.",
 )
 @click.option(
     "--service", is_flag=True, help="Mount now and at boot, under systemd. Implies --allow-other; needs root."
@@ -70,12 +70,13 @@ def mount(
     spool: Path | None,
     service: bool,
 ) -> None:
-    """Show a folder as a directory.
+    """Mount a folder as a local directory.
 
-    Any number of machines can mount a folder at once, and locks hold across all of them. Without FOLDER, DIR shows all
-    files. With --at, it shows the past and is read-only. This needs Linux and fusermount3.
+    Any number of machines can mount a folder at once, and file locks apply across all of them. Without FOLDER, the
+    whole cluster is mounted. With --at, the mount is a read-only view of that point in time. Requires Linux and
+    fusermount3.
 
-    The command stays in the foreground. ^C, SIGTERM or fusermount3 -u DIR saves what is left and ends it. The exit
+    The command stays in the foreground. ^C, SIGTERM or fusermount3 -u DIR flushes pending writes and unmounts. The exit
     status is 5 if writes couldn't be saved.
     """
     if len(paths) not in {1, 2} or not paths[-1]:

@@ -199,7 +199,7 @@ def measure_one(
     The files are named bench/0, bench/1 and so on. They are written first if the load has reads, and deleted at the
     end, even after ^C, unless --keep is given. The exit status is 1 if there were errors.
 
-    Instead of KIND, there can be a command: "suite" measures many loads, "recommended" a cluster with TLS, a user and
+    You can give a command instead of KIND: "suite" measures many loads, "recommended" a cluster with TLS, a user and
     rules, "steps" the steps of a request, "profile" where the servers' time goes, "redis" a Redis server for
     comparison, "disk" the disk alone, "large-files" more content than fits in memory, "s3-puts" large objects, "scale"
     how costs grow with the files, "patches" random writes into one file, "backup" backups, "standby" the delay of copy

@@ -35,7 +35,7 @@ CONTENT_BYTES: Final = 16 * 1024
     type=PathOption(path_type=Path, exists=True, file_okay=False),
     help="Where to write temporary files.  [default: a temporary directory]",
 )
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the table to this page.")
 def disk(servers: int, secs: float, directory: Path | None, page: Path | None) -> None:
     """Measure the disk alone: flushed writes of one server, and of all servers that share it.
 

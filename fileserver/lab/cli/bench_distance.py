@@ -18,7 +18,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
 @click.option("--servers", type=click.IntRange(2, 9), default=3, show_default=True, help="Number of servers.")
 @click.option("--seconds", type=FiniteRange(min=0.1), default=1, show_default=True, help="Duration of each load.")
 @directory_option
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the table to this page.")
 def distance(servers: int, seconds: float, directory: Path | None, page: Path | None) -> None:
     """Measure the latency of reads and writes with servers in different zones, cities and regions.
 

@@ -41,7 +41,7 @@ _LOG_BYTES = 1 << 30
 )
 @directory_option
 @click.option("--power-cut", is_flag=True, help="Use a loop device, and cut its power in the crash. This needs root.")
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the table to this page.")
 def large_files(
     servers: int, gib: float, memory_mib: int, directory: Path | None, power_cut: bool, page: Path | None
 ) -> None:
@@ -51,7 +51,7 @@ def large_files(
     is lost too. One server's disk is erased, and when it has caught up, one of its files is damaged. All content is
     compared through that server while another one is down.
 
-    The disk needs room for a copy for each server. The exit status is 1 if content is lost or isn't repaired.
+    The disk needs free space for one copy per server. The exit status is 1 if content is lost or isn't repaired.
     """
     check_writable(page)
     if power_cut and os.geteuid():

@@ -25,7 +25,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
 @click.option("--rounds", type=click.IntRange(1, 1000), default=3, show_default=True, help="Rounds; medians are shown.")
 @click.option("--only", type=click.Choice(list(CASES)), multiple=True, help="Measure only this case; can be repeated.")
 @click.option("--cached", is_flag=True, help="Mount with --cached.")
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the table to this page.")
 def mount(count: int, rounds: int, only: tuple[str, ...], cached: bool, page: Path | None) -> None:
     """Measure a mount with one server, beside the mount of SeaweedFS if its program weed is installed.
 

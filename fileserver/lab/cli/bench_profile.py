@@ -51,7 +51,7 @@ DEFAULT_NAMES: Final = (
     show_default=True,
     help="Samples per second of each of the two servers; more of them slow the servers down.",
 )
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the tables into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the tables to this page.")
 @click.option(
     "--json-file", type=click.Path(path_type=Path, dir_okay=False), help="Write all stacks to this file, as JSON."
 )

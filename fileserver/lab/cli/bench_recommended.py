@@ -33,7 +33,7 @@ def recommended(servers: int, rounds: int, secs: float, history_mib: int, direct
     """Measure clusters with TLS, a user, a full history and retention rules, as the manual recommends them.
 
     Writes and idling are compared with a cluster without rules, listing a file's versions with looking it up, and
-    deleting versions through S3 with deleting objects. The cases take turns.
+    deleting versions through S3 with deleting objects. The cases are interleaved.
     """
     try:
         with temporary_directory(directory) as place:

@@ -19,7 +19,7 @@ SERVERS: Final = 5
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)
 @click.option("--secs", type=FiniteRange(min=0.1), default=2.0, show_default=True, help="Seconds for each round.")
 @click.option("--rounds", type=click.IntRange(1, 1000), default=3, show_default=True, help="Rounds; medians are shown.")
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the tables into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the tables to this page.")
 def redis(secs: float, rounds: int, page: Path | None) -> None:
     """Compare a cluster of five with one Redis server that flushes its log before it replies.
 

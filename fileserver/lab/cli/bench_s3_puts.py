@@ -27,7 +27,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell
 def s3_puts(servers: int, mib: int, rounds: int, secs: float, minio: Path | None, directory: Path | None) -> None:
     """Measure one client that puts a large object again and again.
 
-    Its speed is compared with writing one flushed copy for each server, and the servers' processor time with MinIO's.
+    Its speed is compared with writing one flushed copy for each server, and the servers' CPU time with MinIO's.
     """
     try:
         with temporary_directory(directory) as place:

@@ -20,7 +20,7 @@ from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
 @click.option("--photos", type=click.IntRange(1), default=1000, show_default=True, help="Base number of photos.")
 @click.option("--small", type=click.IntRange(1), default=20_000, show_default=True, help="Base number of small files.")
 @directory_option
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the table to this page.")
 @click.option(
     "--case", "cases", type=click.Choice(case_names()), multiple=True, help="Run this case instead. Can be repeated."
 )

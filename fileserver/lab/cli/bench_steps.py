@@ -26,7 +26,7 @@ TOGETHER: Final = 64
     help="How often to repeat each step; medians are shown.",
 )
 @click.option("--secs", type=FiniteRange(min=0.1), default=3.0, show_default=True, help="Seconds for each ceiling.")
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the tables into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the tables to this page.")
 def steps(passes: int, secs: float, page: Path | None) -> None:
     """Time each step of a write and of a read, in one process, for one request and for 64 that arrive together.
 

@@ -53,7 +53,7 @@ class Names(click.ParamType[tuple[str, ...]]):
     "--only", type=Names(NAMES), metavar="NAME,...", help=f"Which of {', '.join(NAMES)}.  [default: all of these]"
 )
 @click.option("--servers-count", type=click.IntRange(1, 99), default=5, show_default=True, help="Number of servers.")
-@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the tables into this page.")
+@click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Write the tables to this page.")
 @click.option(
     "--json", "json_file", type=click.Path(path_type=Path, dir_okay=False), help="Write all figures to this file."
 )
@@ -65,7 +65,7 @@ def suite(
     page: Path | None,
     json_file: Path | None,
 ) -> None:
-    """Measure many loads on a fresh cluster of this machine, and how the cost grows.
+    """Measure many workloads on a fresh local cluster, and how their cost scales.
 
     First come loads of 256-byte contents and 10,000 names. The number in a case's name is the number of clients. They
     connect to the leader unless the name says any-server; -pipelined has 16 requests in flight for each client, and

@@ -83,7 +83,7 @@ class Topics(click.ParamType[tuple[Topic, ...]]):
     default="",
     help=f"Other settings, instead of the seed's choice: {', '.join(settings.SETTINGS)}.",
 )
-@click.option("--shrink", is_flag=True, help="Make the first failing run as small as possible.")
+@click.option("--shrink", is_flag=True, help="Shrink the first failing run to a minimal example.")
 @click.option("--trace", is_flag=True, help="Print what happens in the run of --seed.")
 @click.option("--html", "page", type=click.Path(dir_okay=False, path_type=Path), help="Draw the run of --seed.")
 @click.option("--trace-from", type=FiniteRange(0), help="Show the run from this millisecond.")

@@ -66,7 +66,7 @@ class FaultKinds(click.ParamType[tuple[FaultKind, ...]]):
 
 @click.group(cls=ProgramGroup, context_settings=CONTEXT_SETTINGS, invoke_without_command=True)
 @click.option("--minutes", type=FiniteRange(min=0.05), default=10.0, show_default=True, help="Length of the run.")
-@click.option("--seed", type=int, help="Decides the faults and the requests.  [default: a random number]")
+@click.option("--seed", type=int, help="Random seed for the faults and requests.  [default: a random number]")
 @click.option(
     "--faults",
     "kinds",
@@ -185,7 +185,7 @@ def failover(times: int, count: int) -> None:
 
 @main.command()
 @click.option("--minutes", type=FiniteRange(min=0), default=10.0, show_default=True, help="Length of the run.")
-@click.option("--seed", type=int, help="Decides the faults.  [default: a random number]")
+@click.option("--seed", type=int, help="Random seed for the faults.  [default: a random number]")
 def sqlite(minutes: float, seed: int | None) -> None:
     """Commit to SQLite through two mounts, while servers and mounts are killed and paused.
 

@@ -15,16 +15,18 @@ from fileserver.local_cluster.certificates import DAYS, CertificatesError, make_
 @click.command(cls=click.Command)
 @click.argument("directory", type=PathOption(path_type=Path, file_okay=False))
 @config_option(help="The cluster's configuration, which names its servers and their hosts.")
-@click.option("--client", "clients", multiple=True, metavar="NAME", help="Make a certificate for this client, too.")
-@click.option("--days", type=click.IntRange(min=1), default=DAYS, show_default=True, help="How long they are valid.")
-@click.option("--authority", is_flag=True, help="Make only an authority, to replace that of a cluster made by init.")
+@click.option("--client", "clients", multiple=True, metavar="NAME", help="Also generate a certificate for this client.")
+@click.option(
+    "--days", type=click.IntRange(min=1), default=DAYS, show_default=True, help="Validity period of the certificates."
+)
+@click.option("--authority", is_flag=True, help="Generate only a CA, to replace the CA of a cluster created by init.")
 def certificates(
     directory: Path, config_file: Path | None, clients: tuple[str, ...], days: int, authority: bool
 ) -> None:
-    """Make certificates for the servers and clients of a cluster, in DIRECTORY.
+    """Generate server and client certificates in DIRECTORY.
 
-    The first run also makes an authority, ca.pem with its key ca.key, which signs them. Run it again to replace the
-    certificates before they expire, or with --client alone to add clients.
+    The first run also creates the CA that signs them: ca.pem and its key ca.key. Run it again to renew the certificates
+    before they expire, or with only --client to add clients.
     """
     if authority:
         if config_file is not None or clients:

@@ -36,24 +36,24 @@ CATCH_UP_SECONDS: Final = 3.0
     type=Duration(min=0),
     default=0,
     metavar="TIME",
-    help="Keep asking until the answer is yes, for at most this time: seconds, or such as 5m.",
+    help="Retry for up to this long until the check passes, in seconds or with a unit, such as 5m.",
 )
 @click.option(
     "--without",
     type=click.IntRange(1),
     multiple=True,
     metavar="ID",
-    help="Ask instead whether the cluster would keep serving without this server. Repeat it for several.",
+    help="Check instead whether the cluster would stay available without this server. Can be repeated.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print the answer as JSON: ok, obstacles and warnings.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON: ok, obstacles and warnings.")
 @click.pass_obj
 def health(cluster: ClusterAccess, wait: float, without: tuple[int, ...], as_json: bool) -> None:
-    """Check that all servers work, and say what to do if not.
+    """Check that all servers are healthy, and suggest fixes.
 
     The exit status is 0 if all members are running, have caught up and accept changes, and 4 otherwise. Warnings, such
     as a wrong clock or an unfinished upgrade, are printed but don't change it.
 
-    Before you stop a server, ask with --without. After you have started it, ask with --wait.
+    Use --without before you stop a server, and --wait after you start it.
     """
     verdict = _await_verdict(cluster, time.monotonic() + wait, frozenset(without))
     if as_json:

@@ -48,8 +48,15 @@ _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
     "--days", type=Days(), metavar="N", help="Remove a version N days after it was replaced; 12h or 4w work too."
 )
 @click.option("--versions", type=int, metavar="N", help="Keep at most N earlier versions of each file.")
-@click.option("--off", "is_off", is_flag=True, help="End the rule. What it has kept stays within its limits.")
-@click.option("--leave-out", "is_left_out", is_flag=True, help="Keep nothing new here, in spite of a wider rule.")
+@click.option(
+    "--off",
+    "is_off",
+    is_flag=True,
+    help="Disable the rule. Versions that it already kept remain, subject to its limits.",
+)
+@click.option(
+    "--leave-out", "is_left_out", is_flag=True, help="Keep no new versions here, even if a broader rule applies."
+)
 @JSON
 @click.pass_obj
 def keep(
@@ -61,11 +68,12 @@ def keep(
     is_left_out: bool,
     as_json: bool,
 ) -> None:
-    """Keep the earlier versions of files, or list the rules for that.
+    """Set or list the retention rules that keep earlier versions.
 
-    The rule covers all files whose names begin with PREFIX, unless a longer prefix has a rule. It replaces an earlier
-    rule for PREFIX as a whole: a limit that you leave out is removed, and without limits versions stay for ever.
-    Tighter limits also remove what is already kept, at once and for good. Only an admin of PREFIX can change its rule.
+    A rule covers all files whose names begin with PREFIX, unless a rule with a longer prefix applies. It completely
+    replaces any previous rule for PREFIX: omitted limits are removed, and without limits, versions are kept forever.
+    Tightening a limit deletes the excess versions immediately and permanently. Only an admin of PREFIX can change its
+    rule.
     """
     has_limits = days is not None or versions is not None
     if prefix is None and (has_limits or is_off or is_left_out):
@@ -177,11 +185,11 @@ def _actions(rule: LifecycleRule) -> Iterator[str]:
 @click.option("--version", type=PlainNumber(), help="Remove only this version (see versions).")
 @click.pass_obj
 def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | None) -> None:
-    """Remove the earlier versions of a file for good, whether a rule or the history has them.
+    """Permanently delete the earlier versions of a file.
 
-    The current version stays. purge -r test means the folder test/, and never test2. Only an admin can purge, and it
-    can't be undone: --at no longer reaches the instants at which those versions existed. The servers then erase the
-    bytes from their directories in the background.
+    This covers both kept versions and the history, but not the current version. purge -r test matches the folder test/,
+    never test2. Only an admin can purge, and it can't be undone: --at no longer works for the times when those versions
+    existed. The servers erase the data from disk in the background.
     """
     if recursive and version is not None:
         raise click.UsageError("--version is for a single file, and can't be combined with -r")

@@ -24,14 +24,19 @@ REPEAT_SECONDS: Final = 1.0
 
 
 @click.command()
-@click.option("--to", type=click.IntRange(1), metavar="ID", help="Let this server lead, and wait until it does.")
+@click.option(
+    "--to",
+    type=click.IntRange(1),
+    metavar="ID",
+    help="Transfer leadership to this server, and wait until it takes over.",
+)
 @JSON
 @click.pass_obj
 def leader(cluster: ClusterAccess, to: int | None, as_json: bool) -> None:
-    """Show the id and the address of the server that leads.
+    """Show the leader's id and address, or transfer leadership.
 
-    Every change passes through the leader. Hand over to another server before you do maintenance on its machine.
-    Clients notice at most a short pause.
+    Every change passes through the leader. Transfer leadership before doing maintenance on its machine. Clients notice
+    at most a short pause.
     """
     if to is not None:
         cluster.act_as_admin()

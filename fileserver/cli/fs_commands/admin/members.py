@@ -48,10 +48,10 @@ Servers: TypeAlias = dict[int, MemberStatus]
 @JSON
 @click.pass_obj
 def members(cluster: ClusterAccess, as_json: bool) -> None:
-    """Show the servers of the cluster, or change them while it runs.
+    """List, add, remove or replace the cluster's servers.
 
-    Without a command, each server has a line with its id, its address, its vote ("joining" and "leaving" while that
-    changes), and whether it runs, as far as the leader knows.
+    The cluster keeps running during a change. Without a command, each line shows a server's id, its address, whether it
+    votes ("joining" or "leaving" during a change), and whether the leader considers it alive.
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
@@ -112,13 +112,13 @@ PAIRS: Final = click.argument("pairs", nargs=-1, required=True, metavar="ID HOST
 
 @members.command()
 @PAIRS
-@click.option("--no-vote", is_flag=True, help="Let the servers have all files, but no vote.")
+@click.option("--no-vote", is_flag=True, help="Add the servers as learners, which replicate all files but don't vote.")
 @click.pass_obj
 def add(cluster: ClusterAccess, pairs: Sequence[str], no_vote: bool) -> None:
     """Add new servers, given their ids and client addresses.
 
-    Their other ports follow from the client port, as with bin/start_cluster. Then start them: each gets all files, and
-    its vote once it has caught up.
+    Their other ports are derived from the client port, as with bin/start_cluster. Start the servers afterwards. Each
+    replicates all files, and becomes a voter once it has caught up.
     """
     added = _parse_pairs(pairs)
     with _changing(cluster) as change:
@@ -130,9 +130,9 @@ def add(cluster: ClusterAccess, pairs: Sequence[str], no_vote: bool) -> None:
 @click.argument("ids", nargs=-1, required=True, type=click.IntRange(1), metavar="ID...")
 @click.pass_obj
 def remove(cluster: ClusterAccess, ids: Sequence[int]) -> None:
-    """Remove servers, which shut down then.
+    """Remove servers from the cluster, and shut them down.
 
-    Removing all that are still joining calls off a replacement, so the servers that they were to replace stay.
+    Removing all servers that are still joining cancels a replacement, and the old servers stay.
     """
     with _changing(cluster) as change:
         change.remove(ids)
@@ -143,9 +143,9 @@ def remove(cluster: ClusterAccess, ids: Sequence[int]) -> None:
 @PAIRS
 @click.pass_obj
 def replace(cluster: ClusterAccess, pairs: Sequence[str]) -> None:
-    """Replace servers by new ones, given the client addresses of the new ones.
+    """Replace servers, given the client addresses of their replacements.
 
-    The new servers get ids of their own. The old ones stay until these have caught up, and shut down then.
+    The replacements get new ids. The old servers keep running until the new ones have caught up, and then shut down.
     """
     replaced = _parse_pairs(pairs)
     with _changing(cluster) as change:
@@ -162,12 +162,12 @@ def replace(cluster: ClusterAccess, pairs: Sequence[str]) -> None:
     default=VALID_SECONDS,
     help="How long the token is valid, such as 10m or 2d.  [default: 1h]",
 )
-@click.option("--revoke", is_flag=True, help="Make no token, but revoke all that were made so far.")
+@click.option("--revoke", is_flag=True, help="Revoke all existing join tokens instead of creating one.")
 @click.pass_obj
 def invite(cluster: ClusterAccess, seconds: int, revoke: bool) -> None:
-    """Print a token with which new machines can join: bin/fileserver join TOKEN.
+    """Print a join token for new machines: bin/fileserver join TOKEN.
 
-    Whoever has the token can get all files, so keep it secret. It is only for clusters that were made by init.
+    The token grants access to all files, so keep it secret. This works only for clusters created by init.
     """
     cluster.act_as_admin()
     with cluster.connected() as client:

@@ -19,12 +19,13 @@ from fileserver.model.status import ServerStatus
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="Print the whole status of one server as JSON.")
-@click.option("--disk", "with_disk", is_flag=True, help="Also measure what takes the space in each server's directory.")
+@click.option("--disk", "with_disk", is_flag=True, help="Also break down each server's disk usage.")
 @click.pass_obj
 def status(cluster: ClusterAccess, as_json: bool, with_disk: bool) -> None:
-    """Show the status and the problems of each server.
+    """Show each server's status and problems.
 
-    It is enough to reach one server, which asks the others. A narrow terminal shows fewer columns.
+    Only one server needs to be reachable, since it relays the request to the others. A narrow terminal shows fewer
+    columns.
 
     The exit status is 0 if any server answers, and 4 if none does.
     """

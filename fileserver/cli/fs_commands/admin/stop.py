@@ -34,8 +34,9 @@ _POLL_SECONDS: Final = 0.05
 def stop(cluster: ClusterAccess) -> None:
     """Shut down all servers of the cluster.
 
-    This ends when they have saved everything. It is enough to reach one server, which asks the others. This works for
-    clusters that bin/start_cluster has created, and for others with "allow_stop": true in their configuration.
+    The command returns once they have saved everything. Only one server needs to be reachable, since it relays the
+    request to the others. This works for clusters created by bin/start_cluster, and for others with "allow_stop": true
+    in their configuration.
     """
     servers = cluster.servers
     if cluster.is_guess and not running_servers():  # Other people may have a cluster at the usual addresses.

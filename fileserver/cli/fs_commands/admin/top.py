@@ -31,15 +31,19 @@ _HOME: Final = "\x1b[H\x1b[J"
 
 
 @click.command()
-@click.option("--once", is_flag=True, help="Print once and end. This is the default if the output isn't a terminal.")
+@click.option("--once", is_flag=True, help="Print once and exit. This is the default if the output isn't a terminal.")
 @click.option(
     "--interval",
     type=Duration(min=0.1),
     metavar="TIME",
     help="Refresh this often, even if the output isn't a terminal.  [default: 2 s]",
 )
-@click.option("--all", "with_idle", is_flag=True, help="Also show clients that only keep a connection open.")
-@click.option("--only", type=click.Choice(["clients", "folders", "locks"]), help="Show one table. For JSON: clients.")
+@click.option("--all", "with_idle", is_flag=True, help="Also show idle clients.")
+@click.option(
+    "--only",
+    type=click.Choice(["clients", "folders", "locks"]),
+    help="Show only this table. With --json, the default is clients.",
+)
 @JSON
 @click.pass_obj
 def top(
@@ -47,7 +51,7 @@ def top(
 ) -> None:
     """Show the busiest clients and folders, and the locks of mounts.
 
-    It asks all servers, and covers all protocols. Rates are averages over the last ten seconds. This needs an admin of
+    The figures cover all servers and protocols. Rates are averaged over the last ten seconds. You must be an admin of
     all files.
     """
     is_live = is_terminal(sys.stdout) and not (once or as_json)

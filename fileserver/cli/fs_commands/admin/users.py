@@ -38,14 +38,14 @@ _FROM: Final = click.option(
     "file",
     type=PathOption(allow_dash=True),
     metavar="FILE",
-    help="Take the secret from FILE, or - for standard input. It needs at least 20 random characters.",
+    help="Read the secret from FILE, or - for standard input. It needs at least 20 random characters.",
 )
 _KEEP_OLD: Final = click.option(
     "--keep-old",
     type=WholeDuration(min=0),
     default=0,
     metavar="TIME",
-    help="Let the old secret work this much longer: seconds, or such as 1h.",
+    help="Keep the old secret valid for this long, in seconds or with a unit, such as 1h.",
 )
 
 
@@ -65,10 +65,13 @@ def _permissions(command: Callable[..., None]) -> Any:
     @_prefixes("read", "read")
     @_prefixes("write", "read and write")
     @_prefixes("admin", "read and write, and manage the users of,")
-    @click.option("--backup", is_flag=True, help="Let the user make backups, which have all files.")
-    @click.option("--backup-keys", is_flag=True, help="The same, with everybody's secret keys for S3.")
+    @click.option("--backup", is_flag=True, help="Let the user take backups, which contain all files.")
+    @click.option("--backup-keys", is_flag=True, help="Like --backup, but including every user's S3 secret key.")
     @click.option(
-        "--requests", type=PlainNumber(), metavar="N", help="Requests per second, through each server; 0: any number."
+        "--requests",
+        type=PlainNumber(),
+        metavar="N",
+        help="Rate limit, in requests per second per server; 0 means unlimited.",
     )
     @wraps(command)
     def with_permissions(*arguments: Any, requests: int | None, **others: Any) -> None:
@@ -108,14 +111,14 @@ def shown_prefix(prefix: bytes) -> str:
 @JSON
 @click.pass_obj
 def users(cluster: ClusterAccess, as_json: bool) -> None:
-    """List the users with their permissions and secrets, or manage them.
+    """List or manage users, their permissions and their secrets.
 
     PREFIX can be empty, which means all files: '' in a shell. conf/ doesn't include the file conf, nor conf2/x.
 
-    The permissions "anyone get" and "anyone list" come from the policy of a bucket. Change these with an S3 client.
+    The permissions "anyone get" and "anyone list" come from bucket policies. Change them with an S3 client.
 
-    You need to be an admin of the files in question. Without --user this signs in as the operator, which works on a
-    server's own machine for those who can read its files.
+    You must be an admin of the affected files. Without --user, this signs in as the operator, which works on a server's
+    own machine if you can read its files.
     """
     cluster.act_as_admin()
     if click.get_current_context().invoked_subcommand is None:
@@ -174,16 +177,19 @@ def _print_secrets(name: str, own: dict[str, Any], *, has_token: bool) -> None:
 @users.command()
 @click.argument("name")
 @_permissions
-@click.option("--certificate", is_flag=True, help="Make no token: the user has a certificate with this name.")
+@click.option(
+    "--certificate", is_flag=True, help="Create no token: the user signs in with a client certificate for this name."
+)
 @_FROM
 @click.pass_obj
 def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, permissions: dict[str, Any]) -> None:
     """Add a user, and print the token, which can't be shown again.
 
-    The first user has to be an admin of all files. Everybody can go on reading and writing all files without signing in
-    until you remove the user "anyone", who comes with the first one.
+    The first user must be an admin of all files. Adding it also creates the user "anyone". Until you remove "anyone",
+    all files can still be read and written without signing in.
 
-    With --from, nothing is printed, and it is no error if the user exists with this token and these permissions.
+    With --from, nothing is printed, and the command also succeeds if the user already exists with the same token and
+    permissions.
     """
     if certificate and file is not None:
         raise click.UsageError("--certificate makes no token, so it can't be combined with --from")
@@ -248,7 +254,7 @@ def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> No
 @_FROM
 @click.pass_obj
 def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) -> None:
-    """Print a new token for a user. Without --keep-old, the old one stops working at once.
+    """Generate a new token for a user. Without --keep-old, the old one stops working at once.
 
     With --from, nothing is printed, and running the command again signs nobody out.
     """
@@ -271,7 +277,7 @@ def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) ->
 @_FROM
 @click.pass_obj
 def key(cluster: ClusterAccess, name: str, is_none: bool, keep_old: int, file: str | None) -> None:
-    """Print a new secret key for S3. The access key is NAME. Without --keep-old, the old key stops working at once.
+    """Generate a new S3 secret key. The access key is NAME. Without --keep-old, the old key stops working at once.
 
     With --from, nothing is printed, and running the command again changes nothing.
     """
@@ -289,10 +295,12 @@ def key(cluster: ClusterAccess, name: str, is_none: bool, keep_old: int, file: s
 
 @users.command()
 @click.argument("name", required=False)
-@click.option("--all", "all_users", is_flag=True, help="Do so for all users, and end the operator's join tokens too.")
+@click.option(
+    "--all", "all_users", is_flag=True, help="Revoke them for all users, including the operator's join tokens."
+)
 @click.pass_obj
 def revoke(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
-    """End a user's S3 key, share links, overlapping secrets and join tokens. The present token stays."""
+    """Revoke a user's S3 key, share links, overlapping secrets and join tokens. The current token stays valid."""
     if all_users is (name is not None) or name == "*":
         raise click.UsageError("name a user, or use --all")
     with cluster.connected() as client:
@@ -302,7 +310,7 @@ def revoke(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
 
 @users.command()
 @click.argument("name", required=False)
-@click.option("--all", "all_users", is_flag=True, help="Remove all users, so that everybody may do everything again.")
+@click.option("--all", "all_users", is_flag=True, help="Remove all users, which gives everyone full access again.")
 @click.pass_obj
 def remove(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
     """Remove a user, who loses all permissions at once."""
@@ -328,19 +336,19 @@ def _warn_of_public_files(client: Client) -> None:
 
 @click.command()
 @click.argument("prefix", required=False, shell_complete=complete_name)
-@click.option("--bytes", "size", type=Size(), help="At most this much content, such as 10GiB; 0: any amount.")
-@click.option("--files", type=Count(), metavar="N", help="At most this many files, such as 10k; 0: any number.")
+@click.option("--bytes", "size", type=Size(), help="Maximum total size, such as 10GiB; 0 means unlimited.")
+@click.option("--files", type=Count(), metavar="N", help="Maximum number of files, such as 10k; 0 means unlimited.")
 @click.option("--none", "is_none", is_flag=True, help="Remove the quota.")
 @JSON
 @click.pass_obj
 def quota(
     cluster: ClusterAccess, prefix: str | None, size: int | None, files: int | None, is_none: bool, as_json: bool
 ) -> None:
-    """Limit what all files whose names begin with PREFIX take together, or list all quotas.
+    """Set a quota for the files under PREFIX, or list all quotas.
 
-    Each line of the list has the prefix, the bytes that are used and the maximum, and the same for the number of files.
-    A maximum of 0 means any. Limits that you leave out stay as they are. Kept versions count like files; keep
-    shows their share.
+    A quota limits the total of all files whose names begin with PREFIX. Each line of the list shows the prefix, the
+    bytes used and allowed, and the files used and allowed. A limit of 0 means unlimited. Omitted limits are unchanged.
+    Kept versions count like files; keep shows their share.
     """
     cluster.act_as_admin()
     with cluster.connected() as client:

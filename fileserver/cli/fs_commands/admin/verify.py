@@ -35,9 +35,10 @@ UNREADABLE_ADVICE: Final = (
 @JSON
 @click.pass_obj
 def verify(cluster: ClusterAccess, as_json: bool) -> None:
-    """Compare the files of all servers, including their content, at one instant.
+    """Check that all servers hold identical files.
 
-    Clients can keep working. A server that differs from the majority stops, because it might serve wrong content.
+    Files and their content are compared at the same point in the log, while clients keep working. A server that differs
+    from the majority stops, because it might serve incorrect content.
 
     Exit status: 0 if all servers hold the same files, 1 if one differs or can't read a file, and 4 if one can't be
     compared now.

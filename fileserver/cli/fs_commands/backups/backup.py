@@ -38,15 +38,22 @@ _WHEN_FULL: Final = ": remove the oldest backups there with rm -r, since --keep 
 
 @click.command()
 @click.argument("file", type=PathOption(allow_dash=True), required=False)
-@click.option("--into", type=PathOption(path_type=Path), metavar="DIR", help="Make a new directory in DIR, not a FILE.")
 @click.option(
-    "--keep", type=click.IntRange(min=1), metavar="N", help="Then remove all but the newest N backups in DIR."
+    "--into",
+    type=PathOption(path_type=Path),
+    metavar="DIR",
+    help="Create a backup directory in DIR instead of writing FILE.",
+)
+@click.option(
+    "--keep", type=click.IntRange(min=1), metavar="N", help="Afterwards, remove all but the newest N backups in DIR."
 )
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
-@click.option("--with-keys", is_flag=True, help="Include the secret keys for S3, with which anybody can act as a user.")
 @click.option(
-    "--service", is_flag=True, help="With --into: do this now and every night, under systemd. This needs root."
+    "--with-keys",
+    is_flag=True,
+    help="Include the S3 secret keys. Anyone who can read the backup can then impersonate their users.",
 )
+@click.option("--service", is_flag=True, help="With --into, back up now and every night, under systemd. Requires root.")
 @click.pass_obj
 def backup(
     cluster: ClusterAccess,
@@ -57,20 +64,20 @@ def backup(
     with_keys: bool,
     service: bool,
 ) -> None:
-    """Save all files, users and quotas of the cluster to FILE, or into DIR.
+    """Back up all files, users and quotas to FILE, or into DIR.
 
-    The cluster keeps running. The backup has everything as it was at one moment, with versions, dates,
-    attributes and expiry. If the cluster has users, this needs an admin of all files or a user who was added with
-    --backup; with --with-keys, one who was added with --backup-keys.
+    The cluster keeps running. The backup is a consistent snapshot, including versions, dates, attributes and expiry. If
+    the cluster has users, you must be an admin of all files or a user added with --backup (--backup-keys for
+    --with-keys).
 
-    Files whose content is lost on all running servers are named and left out. The exit status is then 5.
+    Files whose content is lost on all running servers are reported and skipped, and the exit status is 5.
 
     FILE can be a pipe, or - for standard output. The summary then goes to standard error. A backup into a pipe
     doesn't count as the last backup in the status, since it may never reach a disk.
 
-    With --into, the backup is a directory of plain files, and DIR/latest points to it. Content that the previous backup
-    has is hard-linked, and isn't transferred. Each run verifies a thirtieth of it, and fetches again what has rotted.
-    --keep never removes a backup whose version is higher than the cluster's.
+    With --into, the backup is a directory of plain files, and DIR/latest points to it. Content that is already in the
+    previous backup is hard-linked instead of transferred. Each run verifies a thirtieth of it, and downloads corrupt
+    files again. --keep never removes a backup whose version is higher than the cluster's.
     """
     query = replace(EVERYTHING, with_keys=with_keys)
     refuse_remote_target(str(into or file or ""))

@@ -38,13 +38,15 @@ from raftnode.network.tls.files import TlsFiles
     type=AddressList(),
     required=True,
     metavar="HOST:PORT,...",
-    help="Servers of the other cluster, separated by commas or spaces.",
+    help="Servers of the target cluster, separated by commas or spaces.",
 )
-@click.option("--to-ca", type=PathOption(), metavar="FILE", help="The authority of that cluster.  [default: --ca]")
+@click.option(
+    "--to-ca", type=PathOption(), metavar="FILE", help="CA certificate of the target cluster.  [default: --ca]"
+)
 @click.option("--to-cert", type=PathOption(), metavar="FILE", help="A client certificate with its key, for --to-ca.")
 @click.option("--follow", is_flag=True, help="Keep sending changes until stopped.")
-@click.option("--delete", is_flag=True, help="Delete the files there that this cluster doesn't have.")
-@click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes, but make none.")
+@click.option("--delete", is_flag=True, help="Delete files that exist only on the target.")
+@click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them.")
 @JSON
 @click.pass_obj
 def copy(
@@ -58,17 +60,18 @@ def copy(
     is_dry_run: bool,
     as_json: bool,
 ) -> None:
-    """Copy the files whose names begin with PREFIX to another running cluster.
+    """Copy the files under PREFIX to another running cluster.
 
-    Files of the same names are replaced there if they differ, and others stay. The copies get new versions, and expire
-    when the originals do. They keep their attributes, and the original's date in the attribute mtime. Changes made
-    during the copy aren't copied, nor are users, quotas, rules, kept versions and the settings of buckets.
+    Files on the target are overwritten if they differ, and its extra files are kept. The copies get new versions, and
+    expire when the originals do. They keep their attributes, and record the original's date in the mtime attribute.
+    Changes made during the copy aren't copied, nor are users, quotas, retention rules, kept versions or bucket
+    settings.
 
-    With --delete, the exit status is 0 only if both clusters end up with equal files. With --follow, the other cluster
-    becomes a standby: it gets each change, and the output says how far it is behind. Both options also copy the rules
-    that keep versions.
+    With --delete, the exit status is 0 only if both clusters end up with identical files. With --follow, the target
+    becomes a standby: it receives every change, and the output shows the replication lag. Both options also copy
+    retention rules.
 
-    If that cluster has users, sign in there with QUINTET_TO_USER and QUINTET_TO_TOKEN.
+    If the target has users, set QUINTET_TO_USER and QUINTET_TO_TOKEN to sign in to it.
     """
     if not targets:
         raise click.UsageError("--to names no server")

@@ -41,12 +41,14 @@ from fileserver.model.users import ADMIN, ANYONE, Settings
 @click.command()
 @click.argument("file", type=PathOption(allow_dash=True))
 @click.option("--check", is_flag=True, help="Only check that FILE is a complete and undamaged backup.")
-@click.option("--skip-damaged", is_flag=True, help="Leave out what is damaged in FILE, name it, and exit with 5.")
-@click.option("--only", metavar="PREFIX", multiple=True, help="Write the files with this prefix into a cluster in use.")
-@click.option("--exact", is_flag=True, help="With --only, take PREFIX as the whole path of one file.")
-@click.option("--into", metavar="PREFIX", help="With --only, put this in place of that prefix.")
+@click.option("--skip-damaged", is_flag=True, help="Report and skip the damaged parts of FILE, and exit with status 5.")
+@click.option(
+    "--only", metavar="PREFIX", multiple=True, help="Restore only the files with this prefix, into a live cluster."
+)
+@click.option("--exact", is_flag=True, help="With --only, treat PREFIX as the full path of one file.")
+@click.option("--into", metavar="PREFIX", help="With --only, restore under this prefix instead.")
 @click.option("--overwrite", is_flag=True, help="With --only, replace files that differ from the backup's.")
-@click.option("-n", "--dry-run", is_flag=True, help="With --only, list the changes, but make none.")
+@click.option("-n", "--dry-run", is_flag=True, help="With --only, list the changes without making them.")
 @JSON
 @click.pass_obj
 def restore(
@@ -61,26 +63,26 @@ def restore(
     dry_run: bool,
     as_json: bool,
 ) -> None:
-    """Load the backup FILE into a new cluster, or some of its files into any cluster.
+    """Restore a whole backup, or selected files from it.
 
-    FILE can also be a directory that backup --into has made, such as DIR/latest.
+    A full restore needs a new cluster, while --only works on any cluster. FILE is a backup file, or a directory created
+    by backup --into, such as DIR/latest.
 
-    The files get their versions, dates and attributes back, and their time to live continues. New versions start far
-    above those in the backup, so none is used twice. Other clients have to wait until the restore is complete. If it is
-    interrupted, run it again. If the cluster lacks any file or kept version of the backup in the end, the exit status
-    is 5.
+    Files keep their versions, dates and attributes, and their time to live continues. New versions start far above
+    those in the backup, so none is reused. Other clients must wait until the restore is complete. If it is interrupted,
+    run it again. The exit status is 5 if any file or kept version from the backup is missing afterwards.
 
-    The days of lifecycle rules start again, and lifecycle rules whose date has passed are disabled.
+    Lifecycle rules restart their day counts, and those whose date has passed are disabled.
 
-    If the backup has users, they replace those of the new cluster and sign in with their old tokens. They have
-    their secret keys for S3 only if the backup was made with --with-keys.
+    If the backup contains users, they replace the new cluster's users and sign in with their old tokens. Their S3
+    secret keys are restored only if the backup was taken with --with-keys.
 
-    FILE can be a pipe, or - for standard input. A copy is kept in TMPDIR meanwhile, so that nothing is changed unless
-    the backup is complete.
+    FILE can be a pipe, or - for standard input. The input is buffered in TMPDIR, so that nothing is changed unless the
+    backup is complete.
 
-    With --only, the files are written as new versions, with their attributes. That needs only the permission to write
-    them. Nothing is deleted. Files that differ from the backup's stay as they are, and the exit status is 3, unless you
-    add --overwrite.
+    With --only, files are written as new versions, with their attributes, which requires only write permission. Nothing
+    is deleted. Unless you add --overwrite, existing files that differ from the backup are left unchanged, and the exit
+    status is 3.
     """
     if len(only) > 1:  # By default, click would silently take the last one.
         raise click.UsageError("--only can't be repeated: run restore once for each prefix")

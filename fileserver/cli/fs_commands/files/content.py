@@ -33,8 +33,8 @@ def takes_content(command: Callable[..., None]) -> Callable[..., None]:
     """Add the argument CONTENT and its options to a command, which gets ``content`` as bytes or as a file."""
 
     @click.argument("content", required=False)
-    @click.option("--file", type=PathOption(path_type=Path), help="Take the content from this file.")
-    @click.option("--empty", is_flag=True, help="Accept empty input, which is refused otherwise.")
+    @click.option("--file", type=PathOption(path_type=Path), help="Read the content from this file.")
+    @click.option("--empty", is_flag=True, help="Allow empty input, which is otherwise rejected.")
     @wraps(command)
     def with_content(*arguments: Any, content: str | None, file: Path | None, empty: bool, **options: Any) -> None:
         with ExitStack() as files:

@@ -26,7 +26,7 @@ def with_patterns(command: Callable[..., Any]) -> Callable[..., Any]:
         "patterns",
         metavar="PATTERN",
         multiple=True,
-        help="Leave alone what matches this pattern of .gitignore. Can be repeated.",
+        help="Skip paths that match this .gitignore-style pattern. Can be repeated.",
     )
     @click.option(
         "--exclude-from",
@@ -34,7 +34,7 @@ def with_patterns(command: Callable[..., Any]) -> Callable[..., Any]:
         metavar="FILE",
         type=click.Path(readable=False),
         multiple=True,
-        help="Read such patterns from a file, one per line; - is standard input. Can be repeated.",
+        help="Read exclude patterns from a file, one per line; - is standard input. Can be repeated.",
     )
     @wraps(command)
     def combined(*arguments: Any, patterns: Sequence[str], files: Sequence[str], **options: Any) -> Any:

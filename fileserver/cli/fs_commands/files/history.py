@@ -37,17 +37,16 @@ _GAP = "some changes are missing here, because there were too many at once, or t
 )
 @click.option("--client", "author", metavar="NAME", help="Only changes by this client.")
 @click.option("--since", type=PlainNumber(), metavar="VERSION", help="Only this version and newer ones.")
-@click.option("--follow", is_flag=True, help="Go on with new changes as they are made.")
+@click.option("--follow", is_flag=True, help="Keep printing new changes as they happen.")
 @JSON
 @click.pass_obj
 def log(
     cluster: ClusterAccess, prefix: str, author: str | None, since: int | None, follow: bool, as_json: bool
 ) -> None:
-    """List the changes that the cluster remembers, oldest first.
+    """List the changes in the history, oldest first.
 
-    Each has a line with its version, what was done (write, append, delete or expire), the file's name, how many bytes
-    were written, how many seconds ago, and by which client (-: unknown). On a terminal there are headings, and the name
-    comes last.
+    Each line shows the version, the operation (write, append, delete or expire), the file name, the bytes written, the
+    age in seconds, and the client (-: unknown). On a terminal, the columns have headings and the name comes last.
     """
     if is_terminal(sys.stdout) and not as_json:
         click.secho(_HEADINGS, bold=True)
@@ -107,10 +106,10 @@ def _show(change: LoggedChange, author: str | None, as_json: bool) -> None:
 @JSON
 @click.pass_obj
 def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
-    """List the versions of a file that can be read, newest first.
+    """List a file's readable versions, newest first.
 
-    Each has a line with its number, its state, its size in bytes, its date and its client (-: unknown). The state is
-    current, kept, deleted for a deletion, or recent if only the history has the version, which soon drops it.
+    Each line shows the version, state, size in bytes, date and client (-: unknown). The state is current, kept, deleted
+    (a deletion), or recent (only in the history, which will soon drop it).
     """
     with cluster.connected() as client:
         found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))

@@ -61,7 +61,7 @@ def ls(
 ) -> None:
     """List the files and folders in a folder.
 
-    Without FOLDER, list the top level. Folders end in /. Of several folders, each gets a heading.
+    Without FOLDER, list the top level. Folders end in /. If you list several folders, each gets a heading.
     """
     shows_modes = is_long and is_terminal(sys.stdout) and not as_json
     files: list[FileInfo] = []
@@ -199,8 +199,8 @@ def print_line(text: str) -> None:
 def list_files(cluster: ClusterAccess, prefix: str, as_json: bool) -> None:
     """List the files whose names begin with PREFIX.
 
-    Each file has a line with its name, its version, its size in bytes, and the seconds until it expires (0: never). On
-    a terminal there are headings, and the name comes last.
+    Each line shows a file's name, version, size in bytes, and seconds until expiry (0: never). On a terminal, the
+    columns have headings and the name comes last.
     """
     with cluster.connected() as client:
         found = find_name(client, prefix) if prefix else b""
@@ -263,7 +263,7 @@ def info(cluster: ClusterAccess, name: str, as_json: bool) -> None:
 def stat(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     """Print a file's version, size and expiry.
 
-    The size is in bytes, and the expiry is the number of seconds that are left (0: the file never expires).
+    The size is in bytes, and the expiry is in seconds from now (0: the file never expires).
     """
     with cluster.connected() as client:
         if as_json:

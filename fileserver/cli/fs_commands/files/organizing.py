@@ -55,7 +55,7 @@ class _Selection(NamedTuple):
 
 _SOURCES: Final = click.argument("sources", nargs=-1, required=True, metavar="SOURCE...", shell_complete=complete_name)
 _TARGET: Final = click.argument("target", shell_complete=complete_name)
-_RECURSIVE_HELP: Final = "Include folders, with all below them."
+_RECURSIVE_HELP: Final = "Include folders and their contents."
 _REPLACE: Final = click.option("-f", "--force", is_flag=True, hidden=True, expose_value=False)
 """Accepted for those who type it. Targets are always replaced."""
 _DRY_RUN: Final = click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done.")
@@ -67,7 +67,7 @@ a/x    b/       b/x
 a      b        b/x, or b/a/x if b is a folder
 a/     b        b/x
 
-With several sources, TARGET is a folder that gets each of them under its own name."""
+With several sources, TARGET is a folder, and each source keeps its name inside it."""
 
 
 @click.command(epilog=_TARGETS)
@@ -80,8 +80,8 @@ With several sources, TARGET is a folder that gets each of them under its own na
 def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, dry_run: bool, as_json: bool) -> None:
     """Move or rename files and folders.
 
-    Files keep their dates, attributes and expiry, and replace those with the same name. A folder of up to 5,000 files
-    moves at one instant, and a larger one in parts.
+    Files keep their dates, attributes and expiry, and overwrite existing files. A folder of up to 5,000 files moves
+    atomically, and a larger one in batches.
     """
     refuse_local_target(cluster, sources, target)
     with cluster.connected() as client:
@@ -104,8 +104,8 @@ def cp(
 ) -> None:
     """Copy files and folders within the cluster.
 
-    The copies have the same attributes, never expire, and replace files with the same name. For local files use put and
-    get, and for another cluster copy.
+    The copies keep their attributes, never expire, and overwrite existing files. Use put and get for local files, and
+    copy for another cluster.
     """
     refuse_local_target(cluster, sources, target)
     with cluster.connected() as client:
@@ -127,8 +127,8 @@ def rm(
 ) -> None:
     """Delete files and folders.
 
-    rm -r test deletes the folder test/, and never test2. A folder of up to 5,000 files is deleted at one instant, and a
-    larger one in parts.
+    rm -r test deletes the folder test/, never test2. A folder of up to 5,000 files is deleted atomically, and a larger
+    one in batches.
     """
     with cluster.connected() as client:
         job = _Job(client, "delete", dry_run, as_json)
@@ -137,12 +137,13 @@ def rm(
 
 @click.command()
 @click.argument("folders", nargs=-1, required=True, metavar="FOLDER...", shell_complete=complete_name)
-@click.option("-p", "--parents", "may_exist", is_flag=True, help="Accept a folder that exists.")
+@click.option("-p", "--parents", "may_exist", is_flag=True, help="Don't fail if the folder already exists.")
 @click.pass_obj
 def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool) -> None:
-    """Make empty folders.
+    """Create empty folders.
 
-    A folder needn't be made before files are put into it. One that was made stays when its last file is deleted.
+    You don't need to create a folder before writing files to it. A folder created with mkdir remains after its last
+    file is deleted.
     """
     for folder in folders:
         refuse_local_target(cluster, (), folder)

@@ -75,17 +75,17 @@ def revert(
     recursive: bool,
     dry_run: bool,
 ) -> None:
-    """Bring back an earlier version of a file or folder.
+    """Roll a file or folder back to an earlier version.
 
-    A file gets the content and attributes that it had then and a new version, which is printed. An existing file keeps
-    its deadline. If a deleted file comes back without an expiry, a note says so.
+    The earlier content and attributes are written as a new version, which is printed. An existing file keeps its
+    expiry. A note is printed if a deleted file is restored without an expiry.
 
-    With -r, files that didn't exist then are deleted. Locks are left alone, and files that have expired stay absent.
-    Up to 5,000 changed files are reverted at one instant (500 if others are excluded or skipped), and more in parts.
-    If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
+    With -r, files that didn't exist at that time are deleted. Locks are left alone, and expired files aren't restored.
+    Up to 5,000 changed files are reverted atomically (500 if others are excluded or skipped), and more in batches. If a
+    mount has locked one of them, or its database, nothing changes and the exit status is 3.
 
-    A version that only the history has is written again, and the exit status is 3 if somebody else changes the file at
-    the same moment.
+    A version that exists only in the history is uploaded again. The exit status is then 3 if another client changes the
+    file concurrently.
     """
     if (version is None) is (at is None):
         raise click.UsageError("say what to return to, with either --version or --at")

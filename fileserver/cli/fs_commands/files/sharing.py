@@ -33,7 +33,7 @@ from fileserver.model.status import ServerStatus
     type=WholeDuration(),
     default=DEFAULT_LINK_SECONDS,
     metavar="TIME",
-    help="How long the link works, in seconds or such as 1h; at most 7d. Default: 1d.",
+    help="How long the link works, in seconds or with a unit, such as 1h; at most 7d. Default: 1d.",
 )
 @click.option(
     "--endpoint",
@@ -47,8 +47,8 @@ from fileserver.model.status import ServerStatus
 def share(cluster: ClusterAccess, name: str, expires: int, endpoint: str | None, as_json: bool) -> None:
     """Print a link to a file that works without signing in.
 
-    The link shows the file's current content until it expires, your key for S3 is replaced, or you may no longer read
-    the file. If you have no key and may make one, this makes it.
+    The link serves the file's current content until it expires, your S3 key is replaced, or you lose read access to the
+    file. If you have no key, one is created, provided that you are allowed to create it.
     """
     with cluster.connected() as client:
         found = find_name(client, name)

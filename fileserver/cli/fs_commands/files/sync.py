@@ -16,8 +16,8 @@ from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
 _OPTIONS: Final = (
     with_patterns,
     click.option("--force", "is_forced", is_flag=True, help="Transfer unchanged files too."),
-    click.option("--delete", "deletes", is_flag=True, help="Also delete what the source doesn't have."),
-    click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes, but make none."),
+    click.option("--delete", "deletes", is_flag=True, help="Also delete files that don't exist in the source."),
+    click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them."),
     click.option("-v", "--verbose", "is_verbose", is_flag=True, help="List the changes."),
     click.option("--json", "as_json", is_flag=True, help="Print each change, failure and summary as a line of JSON."),
 )
@@ -46,7 +46,7 @@ def put(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> 
     A directory's contents go into the folder PATH. A file becomes PATH, or goes into it if that is a folder. By default
     PATH is the last component of LOCAL; '' is the top folder. Several sources go into PATH under their own names.
 
-    Unchanged files are skipped, so an interrupted upload continues when you run it again. Modification times,
+    Unchanged files are skipped, so an interrupted upload resumes when you run it again. Modification times,
     permissions, symbolic links and empty directories are kept. Devices, pipes and names that aren't UTF-8 are reported,
     and the exit status is then 5.
     """
@@ -62,7 +62,7 @@ def put(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> 
 @AT
 @SKIP_UNKNOWN
 @click.option("--follow", "follows", is_flag=True, help="Keep LOCAL up to date until interrupted.")
-@click.option("--exec", "command", metavar="COMMAND", help="Run this shell command after each group of changes.")
+@click.option("--exec", "command", metavar="COMMAND", help="Run this shell command after each batch of changes.")
 @click.pass_obj
 def get(cluster: ClusterAccess, /, arguments: Sequence[str], **options: Any) -> None:
     """Download files or whole folders.

@@ -40,9 +40,9 @@ def du(
 ) -> None:
     """Show the size of a folder and of each folder below it.
 
-    A line has the bytes of all files below a folder, a tab, and the folder. The total comes last. Without FOLDER, it is
-    that of the whole cluster, whose name is ''. As for quotas, a copy counts although it shares the original's content.
-    Kept versions count only for quotas; keep shows their size.
+    Each line shows a folder's total size in bytes, a tab, and its name. The grand total comes last. Without FOLDER, it
+    covers the whole cluster, shown as ''. As with quotas, a copy counts in full even though it shares the original's
+    content. Kept versions count only towards quotas; keep shows their size.
     """
 
     def show(name: bytes, size_bytes: int, files: int) -> None:
