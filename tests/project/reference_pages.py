@@ -2,63 +2,45 @@
 
 from __future__ import annotations
 
-import ast
 import inspect
 import re
 import sys
 import textwrap
+import tomllib
 from collections.abc import Callable, Iterator
-from itertools import pairwise
+from itertools import groupby
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
 from fileserver.cli import fileserver, fs, start_cluster
 from fileserver.model.commands import DECLARATIONS
-from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from fileserver.model.versions import PREVIOUS_VERSION
-from fileserver.protocol.grammar import GRAMMAR, Syntax
+from fileserver.protocol.grammar import GRAMMAR
 
 REFERENCE: Final = Path(__file__).resolve().parents[2] / "docs" / "reference"
 HOW_TO_UPDATE: Final = ".venv/bin/python -m tests.project.reference_pages"
 _NOTICE: Final = f"<!-- Don't edit this page. It is written by: {HOW_TO_UPDATE} -->"
 _WIDTH: Final = 120
 
-_REQUESTS: Final = """This page has the syntax and the meaning of every request, in alphabetical order. Fields in
-brackets are optional, and content follows a line that has `<numbytes>`. [The line protocol](protocol.md) explains the
-format, the replies and the errors. A *tombstone* is the record of a deletion under a rule, which S3 calls a delete
+_REQUESTS: Final = """A minimal client needs only [`read`](#read), [`write`](#write), [`cas`](#cas) and
+[`delete`](#delete), plus [`auth`](#auth) if the cluster has users. [The line protocol](protocol.md) explains the
+format, replies and errors."""
+_AUDIENCES: Final = {
+    "public": "**Public** requests are for applications and client libraries:",
+    "internal": "**Internal** requests serve Quintet's own programs, and a client can ignore them:",
+    "legacy": "**Legacy** requests have been superseded, and remain for compatibility:",
+}
+_NOTATION: Final = """The entries below are in alphabetical order. Fields in brackets are optional, and a line with
+`<numbytes>` is followed by content. A *tombstone* records a deletion under a retention rule; S3 calls it a delete
 marker."""
-_COMMANDS: Final = """This page has the commands and options of `bin/fs`, `bin/fileserver` and `bin/start_cluster`, as
+_COMMANDS: Final = """This page lists the commands and options of `bin/fs`, `bin/fileserver` and `bin/start_cluster`, as
 `--help` describes them. Once Quintet is installed, the programs are called `quintet-fs`, `quintet-fileserver` and
 `quintet-start-cluster`."""
 
-_PLAIN_WORDS: Final = {
-    "`NotFound`": "`ERR_FILE_NOT_FOUND`",
-    "`WrongVersion`": "`ERR_VERSION`",
-    "`Done`": "`OK`",
-    "`Watching`": "`WATCH`",
-    "`LOCKED`": "an error",
-    "`PURGED_AT_ONCE`": str(PURGED_AT_ONCE),
-    "`DumpHead`": "line `DUMP`",
-    "`FilePage` items that include the content": "the files with their content",
-    "`EventPage` items as": "events as",
-    "`BucketSettings`": "settings",
-    "`Contents`": "content",
-    "`Details`": "date, attributes and other details",
-    "`FoundInstant`": "instant",
-    "`FoundVersion`": "version",
-    "`Metadata`": "version, size and expiry",
-    "`PartList`": "parts",
-    "an `UploadList`": "a list",
-    **{f"`{each}Page` items with ": "" for each in ("Event", "File", "Rule", "Version")},
-    **{f"`{each}`": each.lower() for each in ("Entry", "Excerpt", "Key", "Link", "Locations", "Locks")},
-    **{f"`{each}`": each.lower() for each in ("Progress", "Quotas", "Status", "Users")},
-    " (`File.identity`)": "",
-    " (`merged_attributes`)": "",
-}
-"""What the page says in place of the Python names in docstrings."""
-PYTHON_NAME: Final = re.compile(r"`(?!ERR_|OK`|WATCH`|DUMP`)(?:[A-Z]|\w+[_.]\w)[\w.]*`|\bNone (?:for|to)\b")
+DESCRIPTIONS: Final = Path(__file__).with_name("request_descriptions.toml")
+PYTHON_NAME: Final = re.compile(r"`(?!ERR_|OK`|COMMIT`)(?:[A-Z]|\w+[_.]\w)[\w.]*`|\bNone (?:for|to)\b")
 
 
 def _filled(text: str, indent: str = "") -> str:
@@ -74,29 +56,21 @@ def _filled(text: str, indent: str = "") -> str:
     ).replace("\0", " ")
 
 
-def _attribute_docstrings(kind: type) -> dict[str, str]:
-    (declaration,) = ast.parse(inspect.getsource(kind)).body
-    assert isinstance(declaration, ast.ClassDef)
-    return {
-        ast.unparse(field.target): ast.literal_eval(following.value)
-        for field, following in pairwise(declaration.body)
-        if isinstance(field, ast.AnnAssign) and isinstance(following, ast.Expr)
-    }
+class Description(NamedTuple):
+    """What the reference says about one request."""
+
+    word: str
+    audience: str
+    topic: str
+    text: str
 
 
-def _placeholders(syntax: Syntax) -> dict[str, str]:
-    """Return the placeholder for each attribute that the request's line has."""
-    return dict(zip((field[0] for field in syntax.fields), re.findall(r"<.*?>", syntax.usage), strict=True))
-
-
-def _for_clients(docstring: str, syntax: Syntax) -> str:
-    """Return a docstring without Python's names."""
-    names = {f"`{each.kind.__name__}`": f"`{each.word.decode()}`" for each in reversed(GRAMMAR.values())}
-    names |= {f"`{attribute}`": f"`{placeholder}`" for attribute, placeholder in _placeholders(syntax).items()}
-    text = re.sub(r" \(:mod:`.*?`\)", "", " ".join(docstring.split())).replace("``", "`")
-    for name, replacement in (names | _PLAIN_WORDS).items():
-        text = text.replace(name, replacement)
-    return text
+def descriptions() -> Iterator[Description]:
+    """Yield the description of each request, in the order of the index."""
+    for audience, topics in tomllib.loads(DESCRIPTIONS.read_text()).items():
+        for topic, texts in topics.items():
+            for word, text in texts.items():
+                yield Description(word, audience, topic, " ".join(text.split()))
 
 
 def sections_about(word: str) -> list[str]:
@@ -113,34 +87,36 @@ def sections_about(word: str) -> list[str]:
     return []
 
 
-def _request(syntax: Syntax) -> Iterator[str]:
-    word = syntax.word.decode()
+def _index() -> Iterator[str]:
+    for audience, requests in groupby(descriptions(), lambda each: each.audience):
+        yield _AUDIENCES[audience]
+        rows = ["| topic | requests |", "|---|---|"]
+        for topic, related in groupby(requests, lambda each: each.topic):
+            links = ", ".join(f"[`{each.word}`](#{each.word})" for each in related)
+            rows.append(f"| {topic} | {links} |")
+        yield "\n".join(rows)
+
+
+def _request(description: Description) -> Iterator[str]:
+    word = description.word
+    syntax = GRAMMAR[word.encode()]
     yield f"## {word}"
     yield f"`{syntax.usage}`"
-    yield _filled(_for_clients(inspect.getdoc(syntax.kind) or "", syntax))
-    docstrings = _attribute_docstrings(syntax.kind)
-    fields = [
-        f"`{placeholder}`: {_for_clients(docstrings[attribute], syntax)}"
-        for attribute, placeholder in _placeholders(syntax).items()
-        if attribute in docstrings
-    ]
-    # The other fields have a different form on the wire than in Python, which the written pages describe.
-    notes = [each for each in fields if not PYTHON_NAME.search(each)]
-    if variants := [f"`{it.word.decode()}`" for it in GRAMMAR.values() if it.kind is syntax.kind and it is not syntax]:
-        notes.append(f"Its variants are {', '.join(variants)}." if variants[1:] else f"Its variant is {variants[0]}.")
+    yield _filled(description.text)
+    notes = [f"**{description.audience.capitalize()}.** {description.topic}."]
     if syntax.once:
-        notes.append("[`once`](protocol.md#sending-a-change-again) may precede it.")
+        notes.append("Accepts the [`once`](protocol.md#sending-a-change-again) prefix.")
     if syntax.flags:
-        notes.append("`flags <flags>` may precede it.")
+        notes.append("Accepts the `flags <flags>` prefix.")
     if syntax.kind in DECLARATIONS and (since := DECLARATIONS[syntax.kind].since) > PREVIOUS_VERSION:
-        notes.append(f"It needs [cluster version](upgrading.md#the-cluster-version) {since}.")
-    notes.append(f"The reply and further rules are in {', '.join(sections_about(word))}.")
+        notes.append(f"Requires [cluster version](upgrading.md#the-cluster-version) {since}.")
+    notes.append(f"For the reply and details, see {', '.join(sections_about(word))}.")
     yield "\n".join(_filled(note, "  ") for note in notes)
 
 
 def requests_page() -> str:
-    parts = [part for _, syntax in sorted(GRAMMAR.items()) for part in _request(syntax)]
-    return "\n\n".join(["# All requests", _NOTICE, _filled(_REQUESTS), *parts]) + "\n"
+    entries = [part for description in sorted(descriptions()) for part in _request(description)]
+    return "\n\n".join(["# All requests", _NOTICE, _filled(_REQUESTS), *_index(), _filled(_NOTATION), *entries]) + "\n"
 
 
 def _escaped(text: str) -> str:

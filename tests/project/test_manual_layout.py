@@ -10,7 +10,15 @@ from pathlib import Path
 import pytest
 
 from fileserver.protocol.grammar import GRAMMAR
-from tests.project.reference_pages import HOW_TO_UPDATE, PAGES, PYTHON_NAME, REFERENCE, sections_about
+from tests.project.reference_pages import (
+    DESCRIPTIONS,
+    HOW_TO_UPDATE,
+    PAGES,
+    PYTHON_NAME,
+    REFERENCE,
+    descriptions,
+    sections_about,
+)
 from tests.runner import ROOT
 
 DOCS = ROOT / "docs"
@@ -49,6 +57,21 @@ def test_the_reference_describes_every_request() -> None:
     assert [word for word in GRAMMAR if not sections_about(word.decode())] == [], "add them to reference/protocol.md"
 
 
+def test_each_request_has_its_own_description() -> None:
+    assert sorted(each.word.encode() for each in descriptions()) == sorted(GRAMMAR), f"update {DESCRIPTIONS}"
+    first_sentences = [each.text.partition(". ")[0].removesuffix(".") for each in descriptions()]
+    assert [each for each in first_sentences if first_sentences.count(each) > 1] == []
+
+
+def test_the_requests_that_help_lists_are_public() -> None:
+    listed = [each for each in descriptions() if GRAMMAR[each.word.encode()].summary]
+    assert [each.word for each in listed if each.audience != "public"] == []
+
+
+def test_no_option_shows_a_missing_bound() -> None:
+    assert "=None" not in (REFERENCE / "commands.md").read_text()
+
+
 def test_the_reference_sends_no_reader_to_the_source() -> None:
-    assert PYTHON_NAME.findall((REFERENCE / "requests.md").read_text()) == [], "add plain words in reference_pages.py"
+    assert PYTHON_NAME.findall((REFERENCE / "requests.md").read_text()) == [], f"use plain words in {DESCRIPTIONS}"
     assert [page.name for page in REFERENCE.glob("*.md") if re.search(r"fileserver/\S*\.py", page.read_text())] == []
