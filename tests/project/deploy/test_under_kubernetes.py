@@ -124,6 +124,13 @@ def process_of(pod: str, name: str) -> str:
     return f"cat /run/containerd/io.containerd.runtime.v2.task/k8s.io/$({container_of(pod, name)})/init.pid"
 
 
+def remove_dead_mount_if_killed(machine: ContainerMachine, pod_uid: str, sidecar: str) -> None:
+    """Follow the manual if the two seconds of a forced deletion weren't enough, as happens on a busy node."""
+    if machine.succeeds(f"journalctl --unit k8s-unshare | grep --count 'Kill container .*{sidecar}'"):
+        unmount = guide("umount --lazy", "reference/containers.md").replace("POD_UID", pod_uid)
+        machine.attempt(f"{ON_THE_NODE} {unmount}")  # It fails if the sidecar was killed after it had unmounted.
+
+
 class TestWithUsers:
     """Each test leaves five healthy servers."""
 
@@ -164,6 +171,7 @@ class TestWithUsers:
         old = pod()
         last = orders(log())[-1]
         uid = machine.run(f"kubectl get pod {old} -o jsonpath={{.metadata.uid}}")
+        old_sidecar = machine.run(container_of(old, "mount"))
         machine.run("touch /root/hold; kill $(pidof kubelet)")
         until("the kubelet is down", lambda: not machine.succeeds("pidof kubelet"))
         machine.run(f"kubectl delete pod {old} --force --grace-period 0; rm /root/hold")
@@ -180,6 +188,8 @@ class TestWithUsers:
         until("the application goes on", lambda: max(orders(log()), default=0) > last + 1)
         until("the pod is ready", is_ready)
         assert machine.run(container_of(pod(), "mount")) == sidecar
+
+        remove_dead_mount_if_killed(machine, uid, old_sidecar)
 
         # While the sidecar can't mount, the directory underneath stays closed and empty.
         last = orders(log())[-1]
