@@ -33,22 +33,26 @@ templates_path = ["."]
 html_additional_pages = {"index": "index.html"}
 
 
+def linked_pages(text: str) -> list[str]:
+    """Return the pages under docs/ that a part of the index links to, in order."""
+    names = re.findall(r"\]\(([\w/-]+\.md)", text)
+    return [f"docs/{name}" for name in dict.fromkeys(names)]
+
+
 def navigation() -> dict[str, list[str]]:
-    """Return the pages under each heading of the sidebar, in the order of the index. A new page needs no entry here."""
-    listed = [f"docs/{name}" for name in re.findall(r"\]\(([\w/-]+\.md)", (ROOT / "docs/README.md").read_text("utf-8"))]
+    """Return the pages under each heading of the sidebar, which follows the index. A new page needs no entry here."""
+    index = (ROOT / "docs/README.md").read_text("utf-8")
+    reference = [page for page in linked_pages(index) if page.startswith("docs/reference/")]
+    designs = sorted(str(page.relative_to(ROOT)) for page in ROOT.glob("fileserver/**/README.md"))
 
-    def pages(pattern: str) -> list[str]:
-        found = {str(page.relative_to(ROOT)) for page in ROOT.glob(pattern)} - {"docs/README.md", *exclude_patterns}
-        return [page for page in dict.fromkeys([*listed, *sorted(found)]) if page in found]
-
-    reference, development = pages("docs/reference/**/*.md"), pages("docs/development/**/*.md")
-    designs = pages("fileserver/**/README.md")
-    return {
-        "About": ["docs/README.md", "CHANGELOG.md", "Security policy <SECURITY.md>"],
-        "Guides": [page for page in pages("docs/**/*.md") if page not in reference + development],
-        "Reference": reference,
-        "Development": ["CONTRIBUTING.md", "ARCHITECTURE.md", *designs, *development],
-    }
+    groups = {}
+    for section in index.split("\n## ")[1:]:
+        heading, _, text = section.partition("\n")
+        groups[heading] = [page for page in linked_pages(text) if page not in reference]
+    groups["Reference"] = reference
+    groups["For contributors"] = ["CONTRIBUTING.md", "ARCHITECTURE.md", *groups["For contributors"], *designs]
+    groups["About"] = ["docs/README.md", "CHANGELOG.md", "Security policy <SECURITY.md>"]
+    return groups
 
 
 def unlink_directories(_app: Sphinx, page: str, source: list[str]) -> None:
