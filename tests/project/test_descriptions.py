@@ -51,7 +51,8 @@ def test_documents_name_source_files_that_exist() -> None:
         for named in re.findall(r"`([\w/]+\.py)`", text):
             assert any(each.endswith(f"/{named}") for each in sources), f"{document.name} names {named}"
         for named in re.findall(
-            rf"(?<![\w/])(?:{'|'.join(PACKAGES)}|tests|bin|deploy)/[\w/@-]*(?:\.py|\.md|\.js\b|\.service|\.yml)?", text
+            rf"(?<![\w/])(?:{'|'.join(PACKAGES)}|tests|bin|deploy)/[\w/@-]*(?:\.py|\.md|\.js\b|\.service|\.yml|\.toml)?",
+            text,
         ):
             assert (ROOT / named).exists(), f"{document.name} names {named}"
 
