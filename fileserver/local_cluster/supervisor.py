@@ -175,8 +175,11 @@ class _Supervisor:
         directory = self._cluster.directory.resolve()
         files = client_files(config)
         others = f"; clients elsewhere need {files.ca.resolve()}" if files and files.ca else ""
-        if s3 := config.servers[0].s3:
-            line += f"; S3 at {'https' if config.tls_of('s3') else 'http'}://{s3}"
+        first = config.servers[0]
+        for label, port, address in (("web page", "http", first.http), ("S3", "s3", first.s3)):
+            if address:
+                scheme = "https" if config.tls_of(port) else "http"
+                line += f"; {label} at {scheme}://{address}"
         self._report(f"{line}; data in {directory}; connect with {self._client_command()}{others}")
 
     def _client_command(self) -> str:

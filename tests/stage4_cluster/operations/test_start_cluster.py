@@ -112,6 +112,7 @@ def test_a_ready_cluster_says_where_its_data_is_and_how_to_connect(cluster: Clus
     """``bin/fs`` finds it from any directory, without ``--servers``."""
     said, _, command = cluster.ready_line.rstrip().partition("; connect with ")
     assert said.endswith(f"; S3 at http://{cluster.config.servers[0].s3}; data in {cluster.directory}")
+    assert f"; web page at http://{cluster.config.servers[0].http};" in said
     assert "--servers" not in command
     with cluster.client() as client:
         client.write("greeting", b"hello")
