@@ -50,7 +50,7 @@ keys = {"aws_access_key_id": "any", "aws_secret_access_key": "any"}
 s3 = boto3.client("s3", "us-east-1", endpoint_url=client.status()["s3_url"], **keys)
 s3.create_bucket(Bucket="site")"""
 SCENARIOS = {
-    ("README.md", '"greeting"'): Scenario(before={"greeting": "good day"}, prints="b'good day'"),
+    ("README.md", "invoices/"): Scenario(before={"invoices/1": ""}, after={"invoices/2": "30 EUR"}, prints="invoice 2"),
     ("client.md", '"counter"'): Scenario(before={"counter": "4"}, prints="b'5'"),
     ("client.md", "squares/"): Scenario(after={"squares/99": "9801"}, prints="b'144'"),
     ("client.md", "shop/currency"): Scenario(prints="b'shop/price' b'3'\nb'shop/currency' b'EUR'"),
