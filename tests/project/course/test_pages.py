@@ -22,7 +22,7 @@ TEACHING = ROOT / "docs/course/teaching.md"
 
 def commands_in(page):
     blocks = "".join(re.findall(r"(?s)```sh\n(.*?)```", page.read_text()))
-    return blocks.splitlines()
+    return blocks.replace("\\\n", "").splitlines()
 
 
 def install(root):
@@ -46,7 +46,7 @@ def run(command, root, status=0):
 @pytest.fixture
 def checkout(tmp_path):
     root = tmp_path / "checkout"
-    for name in ("bin", "fileserver", "raftnode", "statemachine", "tests"):
+    for name in ("bin", "fileserver", "raftnode", "statemachine", "tests", "tools"):
         copy_of(ROOT / name, root / name)
     for name in (".gitattributes", "LICENSE", "pyproject.toml", *LOCKS.values()):
         shutil.copy(ROOT / name, root)
