@@ -150,7 +150,14 @@ def test_a_restic_backup_outlasts_the_leader(tmp_path):
 def test_rclone(reader, client):
     output = reader.follow("rclone sync")
     assert "1 matching files" in output
-    assert "could not be checked" not in output
+    assert "could not be checked" not in reader.run("rclone check docs quintet:shared/docs")
+    assert client.read("shared/docs/s3.md").content == PAGE
+
+    client.write("shared/docs/s3.md", PAGE.swapcase())  # The size stays the same, and the MD5 is gone.
+    _, sync, check = reader.block("rclone sync").splitlines()
+    reader.run(f"{sync} --checksum")
+    assert "1 differences found" in reader.run(check, status=1)
+    reader.run(sync)
     assert client.read("shared/docs/s3.md").content == PAGE
 
 
