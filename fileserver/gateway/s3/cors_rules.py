@@ -32,6 +32,20 @@ _ASKED_HEADERS_MAX: Final = 200
 _SINGLE: Final = ("ID", "MaxAgeSeconds")
 _REPEATED: Final = ("AllowedHeader", "AllowedMethod", "AllowedOrigin", "ExposeHeader")
 _is_seconds: Final = re.compile("[0-9]{1,10}").fullmatch
+_ORIGIN_MISTAKES: Final = (
+    (r"^$", "Name an origin, or use * for all"),
+    (r"[\s,;]", "Give each origin its own element"),
+    (r"[^!-~]", "Write the host name in Punycode"),
+    (r"""["'\\^$|()]""", "Remove the quotes or regular expression syntax; the only wildcard is *"),
+    (
+        r"^(localhost|[\w-]+\.[\w.-]+|\[[\w:]+\])(:[\d*]+)?$|^//|^[\w-]+:\d+$",
+        "Begin it with a scheme, such as https://",
+    ),
+    (r"[^:/]/|[?#]", "Remove the path, including any trailing slash"),
+    (r"@", "Remove the user name"),
+    (r"^(http://.*:80|https://.*:443)$", "Remove the default port, which browsers omit"),
+)
+"""Patterns that find what no browser sends in its Origin header, each with its remedy."""
 
 
 @attrs.frozen
@@ -117,6 +131,22 @@ def document_for(root: Element | None) -> str:
         why = f"The CORS rules have {len(document)} bytes, and can have {_DOCUMENT_BYTES_MAX}. Use wildcards."
         raise S3Error("MaxMessageLengthExceeded", why, MaxMessageLengthBytes=_DOCUMENT_BYTES_MAX)
     return document.decode()
+
+
+def check_new_origins(document: str, stored: str) -> None:
+    """Raise S3Error if a document adds an origin that can never match.
+
+    Earlier releases accepted such origins. Those that the bucket already has stay valid, so that its other origins keep
+    working, and a deployment can apply the same rules again.
+    """
+    for origin in sorted(_origins_in(document) - _origins_in(stored)):
+        for mistake, remedy in _ORIGIN_MISTAKES:
+            if re.search(mistake, origin.lower()):
+                raise S3Error("InvalidRequest", f"The AllowedOrigin {origin!r} can never match. {remedy}.")
+
+
+def _origins_in(document: str) -> set[str]:
+    return {origin for rule in rules_in(document) for origin in rule.origins}
 
 
 def _parse(root: Element | None) -> tuple[CorsRule, ...]:

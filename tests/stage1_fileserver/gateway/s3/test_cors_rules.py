@@ -3,7 +3,7 @@
 import pytest
 
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.cors_rules import ROOT, document_for, response_headers, rules_in
+from fileserver.gateway.s3.cors_rules import ROOT, check_new_origins, document_for, response_headers, rules_in
 from fileserver.gateway.s3.errors import S3Error
 
 GET = "<AllowedMethod>GET</AllowedMethod>"
@@ -73,3 +73,36 @@ def test_the_first_rule_that_allows_all_headers_counts():
 
 def test_a_stored_document_that_is_invalid_allows_nothing():
     assert rules_in("") == rules_in("<") == rules_in(f"<{ROOT}/>") == ()
+
+
+@pytest.mark.parametrize(
+    ("origin", "remedy"),
+    [
+        ("", "Name an origin"),
+        ("https://a.example, https://b.example", "its own element"),
+        ("https://bücher.example", "Punycode"),
+        ('"*"', "quotes"),
+        ("^https://.*$", "regular expression"),
+        ("a.example", "scheme"),
+        ("localhost:3000", "scheme"),
+        ("https://a.example/", "trailing slash"),
+        ("https://a.example/*", "path"),
+        ("https://anna@a.example", "user name"),
+        ("HTTPS://*.example:443", "default port"),
+        ("http://[::1]:80", "default port"),
+    ],
+)
+def test_an_origin_that_can_never_match_is_refused_unless_the_bucket_already_has_it(origin, remedy):
+    rules = document(GET + xml.field("AllowedOrigin", origin), GET + ANY)
+    with pytest.raises(S3Error, match=remedy):
+        check_new_origins(rules, stored="")
+    check_new_origins(rules, stored=rules)
+    assert response_headers(rules, "GET", {"origin": "https://c.example"})
+
+
+@pytest.mark.parametrize(
+    "origin",
+    ["*", "null", "*.example", "http*://a.example", "http://[::1]:8080", "http://a:443", "app://localhost", "file://"],
+)
+def test_unusual_origins_are_accepted(origin):
+    check_new_origins(document(GET + xml.field("AllowedOrigin", origin)), stored="")

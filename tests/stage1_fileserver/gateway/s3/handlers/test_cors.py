@@ -88,6 +88,8 @@ def test_rules_are_read_as_they_were_put(s3, send):
     ]
     allow(s3, *rules)
     assert send("PUT", "/b?cors", body="<CORSConfiguration/>").status == 400
+    with pytest.raises(ClientError, match="trailing slash"):
+        allow(s3, rule("GET", origin=f"{APP}/"))
     assert s3.get_bucket_cors(Bucket="b")["CORSRules"] == rules
     assert send("DELETE", "/b?cors").status == 204
     with pytest.raises(ClientError, match="NoSuchCORSConfiguration"):
