@@ -63,6 +63,11 @@ async def one_is_missed(cluster: Cluster, leader: Server) -> None:
     await cluster.until(lambda: len(leader.node.raft.answering) == cluster.size - 2)
 
 
+async def transfer_has_begun(cluster: Cluster, leader: Server, follower: Server) -> None:
+    """Wait until a follower has acknowledged a chunk. Before that, the leader may switch to a newer snapshot."""
+    await cluster.until(lambda: leader.node.raft.progress[follower.server_id].snapshot_offset > 0)
+
+
 async def behind(cluster: Cluster, append: Callable[[Server, int, bytes], Awaitable[None]] = append_in_tens) -> Server:
     """Return a disconnected follower that needs a snapshot, because the others have removed the entries."""
     leader = await cluster.wait_leader()
@@ -72,8 +77,10 @@ async def behind(cluster: Cluster, append: Callable[[Server, int, bytes], Awaita
     cluster.break_links(follower)
     rest = cluster.others(follower)
     leader = await cluster.wait_leader(rest)
+    await cluster.until(lambda: follower.server_id not in leader.node.raft.answering)  # Or its entries may be kept.
     await append(leader, 300, b"meanwhile")
-    assert all(server.node.raft.log.first_index > follower.node.raft.log.last_index for server in rest)
+    needed_index = follower.node.raft.log.last_index + 1
+    assert all(server.node.raft.log.first_index > needed_index for server in rest)
     return follower
 
 
@@ -401,7 +408,7 @@ async def test_a_transfer_goes_on_after_broken_connections_while_newer_snapshots
         cluster.network.heal_all()
         leader = await cluster.wait_leader(cluster.others(follower))
         cluster.network.set_delay(20_000, 20_000, leader.host, follower.host)
-        await cluster.until(lambda: temporary(follower) or None)
+        await transfer_has_begun(cluster, leader, follower)
         first, made = snapshot_for(leader, follower), snapshots(leader)
         for payload in numbered(60, b"load"):
             if snapshots(leader) != made and snapshot_for(leader, follower) is not None:
@@ -417,14 +424,14 @@ async def test_a_transfer_goes_on_after_broken_connections_while_newer_snapshots
 async def test_old_entries_in_a_segment_are_no_reason_to_send_another_snapshot(autojump_clock: MockClock) -> None:
     """A segment of the log can be much larger than a small state and all changes during its transfer."""
     raft = Options(snapshot_chunk_bytes=200)
-    async with open_cluster(3, seed=1, snapshot_log_bytes=100, raft=raft) as cluster:
+    async with open_cluster(3, snapshot_log_bytes=100, raft=raft) as cluster:
         leader = await cluster.wait_leader()
         await append_one_by_one(leader, 50, b"early")
         follower = await behind(cluster)
         cluster.network.heal_all()
         leader = await cluster.wait_leader(cluster.others(follower))
         cluster.network.set_delay(20_000, 20_000, leader.host, follower.host)
-        await cluster.until(lambda: temporary(follower) or None)
+        await transfer_has_begun(cluster, leader, follower)
         first = snapshot_for(leader, follower)
         for payload in numbered(100, b"load"):
             await leader.append(payload)
@@ -443,7 +450,7 @@ async def test_a_full_disk_keeps_nothing_for_slow_followers(
         cluster.network.heal_all()
         leader = await cluster.wait_leader(cluster.others(follower))
         cluster.network.set_delay(50_000, 50_000, leader.host, follower.host)
-        await cluster.until(lambda: temporary(follower) or None)
+        await transfer_has_begun(cluster, leader, follower)
         while len(snapshots(leader)) < 3:
             await append_one_by_one(leader, 1, b"more-%d" % len(leader.items))
         leader.disk.space_bytes = leader.disk.used_bytes()
