@@ -89,7 +89,8 @@ def main() -> None:
     del sys.argv[1 : sys.argv.index("fileserver") + 1]
     saver.IN_PLACE_US_MAX = 1 << 40  # The counts mustn't depend on the speed of the disk.
     saver.BLOCKING_US_MAX = 1 << 40
-    # The limits are those of a busy leader, but counting makes the rounds too slow for it to notice the load.
+    # The limits are those of a busy leader, but the tests suspend the server between rounds, so it never gets busy.
+    # test_costs.py checks in simulated time that a leader notices the load by itself.
     majority_first.MajorityFirst._is_busy = True  # noqa: SLF001
     majority_first.REVIEW_US = 500_000
     _stop_periodic_tasks()
