@@ -504,15 +504,16 @@ class Node:
         self.clock.hear_leader(self.raft, message, reading_us, last_term, self.replica.clock_us)
 
     def _receive_answer(self, sender: int, message: ReadIndexResult, reading_us: int, now_us: int) -> None:
-        """Pass on the answer to a barrier, and keep the leader's time with the question that it belongs to.
+        """Pass on the answer to a barrier, and correct the cluster clock by the question that it belongs to.
 
         Paired with a later question, the reading would set the cluster clock back too far.
         """
         known_count = len(self.raft.output.barriers)
         self.raft.step(Receive(sender, message), now_us)
         for confirmed in self.raft.output.barriers[known_count:]:
-            if confirmed.barrier in self._barriers.in_flight:
-                self._barriers.in_flight[confirmed.barrier].answered_us = reading_us
+            question = self._barriers.in_flight.get(confirmed.barrier)
+            if question is not None:
+                self.clock.hear_answer(self.raft, reading_us, question.asked_at_us)
 
     def _report_saved(self, now_us: int) -> None:
         """Tell Raft what is on disk now, and send the messages that had to wait for it."""
@@ -630,9 +631,6 @@ class Node:
         for number in ready.barriers_failed:
             self._barriers.fail(number)
         for confirmed in ready.barriers:
-            question = self._barriers.in_flight.get(confirmed.barrier)
-            if question is not None and question.answered_us:
-                self.clock.hear_answer(self.raft, question.answered_us, question.asked_at_us)
             self._barriers.confirm(confirmed.barrier, confirmed.read_index)
         if self._barriers.is_due and (ready.barriers or self._has_new_leader()):
             self.wake()

@@ -35,8 +35,6 @@ class Question:
 
     reads: list[BarrierPassed]
     asked_at_us: int
-    answered_us: int = 0
-    """The leader's reading of the cluster clock when it answered; 0 if no answer has arrived."""
 
 
 @attrs.define(slots=True)

@@ -8,8 +8,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from raftnode.network import codec
+from raftnode.network.transport import Transport
 from raftnode.node.trio_runtime import monotonic_us
 from raftnode.pacing import MEMORY_US
+from statemachine.interface.messages import AppendEntries, ReadIndex, ReadIndexResult
 from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster, run_inline
 
 TRIP_US = 10_000
@@ -125,3 +128,28 @@ async def test_overlapping_barriers_do_not_set_the_cluster_clock_back(autojump_c
             assert 0 <= lag_us <= lag_before_us + TRIP_US // 10
 
         await measure(cluster.others(leader)[0], read_and_compare_clocks)
+
+
+async def test_the_answer_of_a_former_leader_does_not_correct_its_successors_time(
+    autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The answer and the successor's first entry arrive in the same turn."""
+    async with open_cluster(3) as cluster:
+        leader = await spread_out(cluster)
+        follower, successor = cluster.others(leader)
+        sent = []
+        monkeypatch.setattr(Transport, "send", lambda _self, _to, data, **_: sent.append(codec.decode(data).message))
+        follower.begin_read()
+        await trio.sleep(0.001)
+        [question] = [message for message in sent if isinstance(message, ReadIndex)]
+
+        term = question.term
+        index = follower.node.raft.log.last_index
+        old_time_us = leader.node.clock.now_us()
+        new_time_us = old_time_us + 5_000_000
+        answer = ReadIndexResult(term, question.barrier, index)
+        first_entry = AppendEntries(term + 1, successor.server_id, index, term, term + 1, (b"",), index, 1)
+        follower.node.inbox.deliver(leader.server_id, [codec.encode(answer, old_time_us, 0)])
+        follower.node.inbox.deliver(successor.server_id, [codec.encode(first_entry, new_time_us, 0)])
+        await trio.sleep(0.001)
+        assert follower.node.clock.now_us() >= new_time_us
