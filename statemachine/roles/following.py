@@ -50,6 +50,7 @@ class Following(RoleState):
         candidate: convert to candidate" (Figure 3.1).
         """
         raft = self.raft
+        self._fail_old_reads()  # A learner stays in this role however long its leader is silent.
         if raft.now_us < raft.election_timer.deadline_us:
             return
         if raft.may_lead:

@@ -8,16 +8,17 @@ from __future__ import annotations
 import pytest
 
 from statemachine.interface.configuration import Configuration
-from statemachine.interface.events import HardState, Receive, Stretch
+from statemachine.interface.events import HardState, ReadBarrier, Receive, Stretch
 from statemachine.interface.messages import ReadIndex, ReadIndexResult, TimeoutNow
 from statemachine.interface.ready import Ready
+from statemachine.invariants import InvariantChecker
 from statemachine.raft import Raft
 from statemachine.roles.following import Following
 from statemachine.roles.leader import leadership
 from statemachine.roles.leader.leadership import Leadership
 from tests.stage2_statemachine.harness import MS, Cluster
 from tests.stage2_statemachine.simulated import Disk
-from tests.stage2_statemachine.states import FIVE, THREE, accept, leader, receive, sent
+from tests.stage2_statemachine.states import FIVE, THREE, accept, follower, leader, receive, sent, step
 from tests.stage2_statemachine.transcript import FixedDice
 
 WITH_LEARNER = Configuration((1, 2, 3), learners=(4,))
@@ -85,6 +86,27 @@ def test_a_question_from_a_later_term_deposes_the_leader():
     ready = receive(raft, 2, ReadIndex(5, 7))
     assert not sent(ready)
     assert [outgoing.message for outgoing in ready.messages_after_save] == [ReadIndexResult(5, 7, read_index=0)]
+
+
+def test_the_answer_to_a_question_from_an_earlier_term_confirms_nothing():
+    asking = follower(term=3, leader=1, server_id=2)
+    [(_, question)] = sent(step(asking, ReadBarrier(7)))
+    reelected = leader(term=4)
+    accept(reelected, 3)
+    messages = [message for _, message in sent(receive(reelected, 2, question))]
+    [answer] = [message for message in messages if isinstance(message, ReadIndexResult)]
+    ready = receive(asking, 1, answer)
+    assert not ready.barriers
+    assert ready.barriers_failed == [7]
+
+
+def test_unanswered_questions_do_not_pile_up_at_an_isolated_learner():
+    cluster = led_by_1(WITH_LEARNER)
+    cluster.separate([{1, 2, 3}])
+    for _ in range(10):
+        read(cluster, 4)
+    cluster.run(3 * cluster.options.election_timeout_us_max)
+    assert not cluster.servers[4].barriers
 
 
 # Scenarios
@@ -172,6 +194,23 @@ def a_question_from_before_a_restart():
     read(cluster, 2)
 
 
+def an_unsaved_vote():
+    """Server 2 crashes before its vote for server 3 is on disk, and returns in the old leader's term."""
+    cluster = led_by_1(THREE)
+    cluster.separate([{2, 3}])
+    cluster.hold_disk(2)
+    cluster.take(3, Receive(1, TimeoutNow(cluster.servers[1].raft.current_term)))
+    cluster.run(10 * MS)
+    assert cluster.servers[2].raft.voted_for == 3
+    cluster.servers[2].saving.clear()
+    cluster.crash(2)
+    cluster.separate([{1, 2}])
+    cluster.start(2)
+    cluster.run_until(lambda: cluster.servers[2].raft.leader_id == 1)
+    read(cluster, 2)
+    assert cluster.servers[2].barriers_passed == 1
+
+
 def an_erased_disk():
     """Server 2 forgets the later term, and returns after the old leader should have stepped down."""
     cluster = led_by_1(THREE)
@@ -253,6 +292,14 @@ def barrier_numbers_are_reused(patch):
     run_after(patch, Following, "__init__", lambda state, *_, **__: patch.setattr(state, "_first_barrier", 0))
 
 
+def answers_do_not_wait_for_the_disk(patch):
+    patch.setattr(Raft, "send_after_save", Raft.send)
+    # The checker would report the early vote before it can do harm.
+    patch.setattr(InvariantChecker, "sent", lambda *_: None)
+    patch.setattr(InvariantChecker, "stepped", lambda *_: None)
+    patch.setattr(InvariantChecker, "started", lambda *_: None)
+
+
 def a_question_counts_as_contact(patch):
     def note_contact(state, sender, _message):
         state.raft.progress[sender].last_contact_us = state.raft.now_us
@@ -270,6 +317,7 @@ BUGS = {
     a_voter_of_the_successor: the_former_leader_is_asked,
     a_duplicated_question: a_question_confirms_other_reads,
     a_question_from_before_a_restart: barrier_numbers_are_reused,
+    an_unsaved_vote: answers_do_not_wait_for_the_disk,
     an_erased_disk: a_question_counts_as_contact,
 }
 

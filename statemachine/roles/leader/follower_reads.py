@@ -5,7 +5,7 @@ that under two conditions:
 
 1. An entry of its own term is committed, so the index covers all earlier terms.
 2. No later term had a leader when the read began. That is certain if each server of a quorum was seen afterwards, and
-   hadn't entered a later term: an election needs the vote of one of them, and terms never decrease.
+   hadn't entered a later term: an election needs the vote of one of them, and saved terms never decrease.
 
 A round of heartbeats collects this evidence (:mod:`statemachine.roles.leader.reads`). But a ReadIndex already provides
 it for two servers. The follower put its term into the question after the read began, and the leader still leads when
@@ -22,9 +22,11 @@ the question arrives. If these two are a quorum, as with three voters, a round w
 * **Delayed and duplicated questions** prove nothing about reads that began after they were sent. So a question confirms
   only its own barrier, and a follower never adds reads to a barrier that it has asked about. It never reuses a number
   either: they start at a random 62-bit value for each leader and after each restart.
-* **Erased disks** are the one way in which a term can decrease. Such a follower would answer a replaced leader's round
-  too, so both kinds of read rely on that leader having stepped down (:mod:`statemachine.roles.candidacy`). Questions
-  don't count as contact, so they can't postpone that.
+* **Unsaved votes.** A crash can take a follower back to the last term that it saved. But a vote is sent or counted only
+  once it is on disk, so the forgotten one has elected nobody.
+* **Erased disks** are the one way to lose a saved term. Such a follower would answer a replaced leader's round too, so
+  both kinds of read rely on that leader having stepped down (:mod:`statemachine.roles.candidacy`). Questions don't
+  count as contact, so they can't postpone that.
 * **Followers of 0.6.0 and 0.7.0** ask by the same rules, and the messages are the same.
 * **The cluster clock.** The node adds the leader's reading to the answer, and the follower uses it to set back a clock
   that runs ahead. That requires only that the reading is taken after the question was sent, which needs no round.
