@@ -13,6 +13,10 @@ from typing import Final
 from fileserver.model.files import File
 
 LOCK_MARK: Final = ("quintet-lock", "1")
+QUEUE_INFIX: Final = b".waiting-"
+"""Follows the lock's name in a waiter's, so that a permission for the lock covers its queue."""
+QUEUE_TOKEN_BYTES: Final = 8
+"""A waiter's name ends with this many random bytes, in hexadecimal."""
 
 
 def is_live_lock(file: File) -> bool:

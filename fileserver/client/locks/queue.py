@@ -17,15 +17,12 @@ from fileserver.client.core.driver import Driver
 from fileserver.client.core.messages import Reply, expect, files_in
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
 from fileserver.model.commands import Check, Delete, Proposal, Touch, Write
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.lock_marks import LOCK_MARK, QUEUE_INFIX, QUEUE_TOKEN_BYTES
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.requests import Request
 
-_INFIX: Final = b".waiting-"
-"""Follows the lock's name, so that a permission for the lock covers its queue."""
-_RANDOM_BYTES: Final = 8
-_is_token: Final = re.compile(rb"[0-9a-f]{%d}" % (2 * _RANDOM_BYTES)).fullmatch
+_is_token: Final = re.compile(rb"[0-9a-f]{%d}" % (2 * QUEUE_TOKEN_BYTES)).fullmatch
 _PAGE_FILES: Final = 1000
 _RENEWALS: Final = 2
 """How often an entry is renewed in the time that it lasts. Unlike a lock, it costs only time if it is lost."""
@@ -51,17 +48,17 @@ class Place:
         """When to call `renew`, in lease time; never, unless the waiter is in the queue."""
         self._driver: Final = driver
         self._call: Final = call
-        self._prefix: Final = lock + _INFIX
+        self._prefix: Final = lock + QUEUE_INFIX
         self._seconds: Final = seconds
         self._front: deque[int] = deque()
         """If this waiter was found to be first: the versions in the queue, beginning with its own."""
-        self.is_possible = not is_too_long(self._prefix + b"00" * _RANDOM_BYTES)
+        self.is_possible = not is_too_long(self._prefix + b"00" * QUEUE_TOKEN_BYTES)
         """False if the waiter has to do without the queue."""
 
     async def join(self) -> None:
         """Go to the end of the queue, unless the cluster refuses that, for example because of a quota."""
         if not self.entry:  # After an unknown outcome the name is reused, so that no second entry blocks the queue.
-            self.entry = self._prefix + self._driver.random_bytes(_RANDOM_BYTES).hex().encode()
+            self.entry = self._prefix + self._driver.random_bytes(QUEUE_TOKEN_BYTES).hex().encode()
         renew_at = self._next_renewal()
         write = Write(self.entry, b"", self._seconds, (LOCK_MARK,))
         try:

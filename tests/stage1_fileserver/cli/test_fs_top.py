@@ -9,6 +9,7 @@ import socket
 import subprocess
 from base64 import b64encode
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
 from typing import Any
@@ -104,6 +105,27 @@ def test_names_stay_text(site: tuple[Server, dict[str, str]]) -> None:
         return "\\u202e[red]%1B[2J/" in top(site, "--only", "folders").stdout.decode()
 
     until(appears)
+
+
+@pytest.mark.full
+def test_lock_files_are_listed_with_their_holders(site: tuple[Server, dict[str, str]]) -> None:
+    def locks() -> list[tuple[str, bool]]:
+        lines = map(json.loads, top(site, "--only", "locks", "--json").stdout.splitlines())
+        return [(each["path"], each["is_wanted"]) for each in lines]
+
+    def wait_for_lock() -> None:
+        with Client(site[0].servers) as rival, rival.lock("deploy"):
+            pass
+
+    with Client(site[0].servers) as client, ThreadPoolExecutor() as pool, client.announce("workers/a", "here"):
+        client.write("cached", "data", expires_in_seconds=60)
+        with client.lock("deploy"):
+            assert locks() == [("deploy", False)]
+            assert f"(process {os.getpid()} on " in top(site).stdout.decode()
+            waiter = pool.submit(wait_for_lock)
+            until(lambda: locks() == [("deploy", True)])
+        waiter.result()
+        assert locks() == []
 
 
 def test_others_than_admins_get_one_line(site: tuple[Server, dict[str, str]]) -> None:

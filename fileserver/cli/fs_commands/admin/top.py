@@ -49,7 +49,7 @@ _HOME: Final = "\x1b[H\x1b[J"
 def top(
     cluster: ClusterAccess, once: bool, interval: float | None, with_idle: bool, only: str | None, as_json: bool
 ) -> None:
-    """Show the busiest clients and folders, and the locks of mounts.
+    """Show the busiest clients and folders, and who holds locks.
 
     The figures cover all servers and protocols. Rates are averaged over the last ten seconds. You must be an admin of
     all files.

@@ -31,7 +31,7 @@ export class AdminView {
       Mounts: (each) => count(each.mounts),
       Locks: (each) => count(each.locks),
     }),
-    locks: new Table("Locks", "No mount holds a lock.", {
+    locks: new Table("Locks", "Nobody holds a lock.", {
       File: (each) => each.path,
       User: who,
       Address: (each) => each.address || "–",
@@ -87,7 +87,10 @@ export class AdminView {
         if (!document.hidden) this.#fill((await this.#servers.request("admin", { as: "json", signal })).body);
       } catch (error) {
         this.#say(error.message);
-        if ([401, 403].includes(error.status)) return; // Asking again would only fill the audit log.
+        if ([401, 403].includes(error.status)) {
+          for (const table of Object.values(this.#tables)) table.element.hidden = true;
+          return; // Asking again would only fill the audit log.
+        }
       }
       await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
     }

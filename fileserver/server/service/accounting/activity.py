@@ -21,6 +21,7 @@ from fileserver.model.commands import Proposal
 from fileserver.model.file_locks import Mode
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.server.service.access import AccessControl
+from fileserver.server.service.accounting.lock_files import has_waiters, held_locks, holder_of
 from fileserver.server.service.accounting.tally import MOUNT, RELAYED
 from fileserver.server.service.caller import Caller
 from fileserver.store.store import Store
@@ -176,7 +177,7 @@ class Activity:
         return {
             "clients": self._clients(clock_us),
             "folders": {_text(name): rates[name][0] for name in folders},
-            "locks": [*self._locks(clock_us)],
+            "locks": [*self._locks(clock_us), *self._lock_files(clock_us)],
         }
 
     def _rates(self, tables: Iterable[tuple[int, Traffic[_KeyT]]]) -> dict[_KeyT, list[float]]:
@@ -242,6 +243,19 @@ class Activity:
                 "is_wanted": held.is_wanted,
                 "expires_in": round((lease.deadline_us - clock_us) / MICROSECONDS, 1),
                 "lease": _alias(word),
+            }
+
+    def _lock_files(self, clock_us: int) -> Iterator[dict[str, object]]:
+        """Yield the locks that are files. They belong to no connection, so only their content names the holder."""
+        table = self._store.table
+        for name, file in islice(held_locks(table, clock_us), LOCKS_MAX):
+            yield {
+                "path": _text(name),
+                **Who(user="", name=_text(holder_of(file)), address="", protocol="line")._asdict(),
+                "mode": "exclusive",
+                "is_wanted": has_waiters(table, name),
+                "expires_in": round((file.deadline_us - clock_us) / MICROSECONDS, 1),
+                "lease": "",
             }
 
 
