@@ -21,12 +21,15 @@ export function createFrame(page, { OverviewView, FilesView, ChangesView, AdminV
   const home = element("a", { href: "#/overview", class: "home", "aria-label": "Quintet: overview" });
   const connection = element("p", { id: "connection", role: "status" });
   const user = element("button", { class: "plain user", onclick: () => attempt(() => askForName(page)) });
+  const askToSignIn = () => attempt(() => page.login.signIn(page.servers, { again: true }));
+  const signIn = element("button", { class: "main sign-in", onclick: askToSignIn }, "Sign in");
   fill(
     document.getElementById("top"),
     home,
     element("nav", { "aria-label": "Views" }, ...links.values()),
     connection,
     user,
+    signIn,
     element(
       "button",
       {
@@ -63,7 +66,12 @@ export function createFrame(page, { OverviewView, FilesView, ChangesView, AdminV
     fill(user, icon("user"), element("span", {}, clientName || "Add your name"));
     user.setAttribute("aria-label", clientName ? `Your name: ${clientName}. Change it` : "Add your name");
   };
-  const showRights = () => (links.get(AdminView).hidden = !page.rights.isAdmin);
+  const showRights = () => {
+    const { rights } = page;
+    links.get(AdminView).hidden = !rights.isAdmin;
+    signIn.hidden = !rights.isSignedOut;
+    user.hidden = rights.isSignedOut && !rights.mayChangeIn(""); // A name only labels changes.
+  };
   page.rights.addEventListener("change", showRights);
   page.cluster.addEventListener("change", showHealth);
   page.servers.addEventListener("change", () => (showConnection(), showHealth()));

@@ -56,9 +56,18 @@ function route() {
   shown.show(address);
 }
 
+/** Load everything again, because another user sees other files. */
+function restart() {
+  shown.close();
+  shown = null;
+  route();
+  history.start();
+}
+
 const frame = createFrame(page, { OverviewView, FilesView, ChangesView, AdminView });
 handleShortcuts(page);
 addEventListener("hashchange", route);
+login.addEventListener("switch", restart);
 route();
 cluster.start();
 history.start();

@@ -65,3 +65,38 @@ def test_the_user_stays_signed_in_with_a_server_on_another_host(cluster: Cluster
         expect(page.get_by_label("Content", exact=True)).to_have_text("off")
     finally:
         cluster.resume(1)
+
+
+@pytest.mark.full
+def test_the_views_ask_a_signed_out_visitor_to_sign_in(visit: Visit, token: str) -> None:
+    page = visit("#/files/", expected=("401", "403"))
+    page.get_by_role("button", name="Cancel").click()
+    for view in ("files/", "changes", "admin", "past/conf/", "file/conf/app?edit"):
+        page.evaluate(f"location.hash = '#/{view}'")
+        expect(page.get_by_role("main")).to_contain_text("You need to sign in first.")
+        expect(page.get_by_role("button", name="New file")).to_have_count(0)
+    expect(page.get_by_role("button", name="Add your name")).to_have_count(0)
+    page.get_by_role("button", name="Sign in").click()
+    page.get_by_label("User").fill("anna")
+    page.get_by_label("Token").fill(token)
+    page.get_by_role("button", name="Sign in").click()
+    expect(page.get_by_label("Content", exact=True)).to_have_text("on")  # A reader gets no editor.
+    expect(page.get_by_role("button", name="Sign in")).to_have_count(0)
+
+
+@pytest.mark.full
+def test_share_tells_a_user_without_a_key_how_to_get_one(cluster: Cluster, visit: Visit, token: str) -> None:
+    page = visit("#/file/conf/app", expected=("401",))
+    page.get_by_label("User").fill("anna")
+    page.get_by_label("Token").fill(token)
+    page.keyboard.press("Enter")
+    page.get_by_role("button", name="Share").click()
+    expect(page.get_by_role("dialog")).to_contain_text("bin/fs users key anna")
+    page.keyboard.press("Enter")
+    operator = ("operator", read_operator_token(cluster.place(1)) or "")
+    with Client(f"127.0.0.1:{cluster.port(1)}", auth=operator) as admin:
+        admin.users.new_key("anna")
+    page.get_by_role("button", name="Share").click()
+    page.get_by_label("Public S3 address").fill("http://files.test")  # This cluster has no S3 port.
+    page.get_by_role("button", name="Create link").click()
+    assert "Credential=anna" in page.get_by_role("textbox", name="Link", exact=True).input_value()

@@ -45,11 +45,12 @@ export class ChangesView {
   }
 
   show() {
-    const { changes, keepsHistory, skipped } = this.#page.history;
+    const { changes, keepsHistory, skipped, problem } = this.#page.history;
     const words = this.#filter.value.toLowerCase().split(/\s+/).filter(Boolean);
     const isWanted = ({ path, client }) => words.every((word) => `${path} ${client}`.toLowerCase().includes(word));
     const shown = words.length > 0 ? changes.filter(isWanted) : changes;
     this.#list.set(shown);
+    if (problem) return setText(this.#summary, `The changes can't be listed: ${problem}`);
     const none = keepsHistory
       ? "No changes to show yet. They appear here as they are made."
       : "This cluster keeps no history.";

@@ -2,12 +2,14 @@
  * Signs the user in when a server asks for it. The server keeps the token in a cookie that scripts can't read.
  *
  * Browsers don't send that cookie to servers on other hosts. For these, the token stays in memory until the page closes.
+ *
+ * Events: `switch` when the user has signed in unprompted, so that no refused request is waiting to be repeated.
  */
 
 import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 
-export class Login {
+export class Login extends EventTarget {
   /** The header that signs the user in without the cookie; empty until the form has been used. */
   authorization = {};
   #settings;
@@ -16,21 +18,24 @@ export class Login {
   #isDeclined = false;
 
   constructor(settings) {
+    super();
     this.#settings = settings;
   }
 
   /** Ask for a user and a token. Return whether the user has signed in. They are asked once, unless `again` is true. */
   async signIn(servers, { again = false } = {}) {
     if (this.#isDeclined && !again) return false;
-    this.#question ??= this.#ask(servers).finally(() => {
+    const prompt = again ? "Use the token that an admin gave you." : "This cluster shows its files only to its users.";
+    this.#question ??= this.#ask(servers, prompt).finally(() => {
       this.#question = null;
     });
     const isSignedIn = await this.#question;
     this.#isDeclined = !isSignedIn;
+    if (isSignedIn && again) this.dispatchEvent(new Event("switch"));
     return isSignedIn;
   }
 
-  async #ask(servers) {
+  async #ask(servers, prompt) {
     const user = field("user", { autocomplete: "username", spellcheck: "false", autofocus: true });
     const token = field("token", { type: "password", autocomplete: "current-password" });
     user.value = this.#settings.clientName;
@@ -38,7 +43,7 @@ export class Login {
       const pressed = await ask({
         title: "Sign in",
         content: [
-          element("p", {}, problem || "This cluster shows its files only to its users."),
+          element("p", {}, problem || prompt),
           element("label", { for: "user" }, "User"),
           user,
           element("label", { for: "token" }, "Token"),

@@ -5,6 +5,7 @@
  */
 
 const AGAIN_MS = 30_000;
+const LOCKED_OUT = { write: [], is_admin: false, is_signed_out: true };
 
 export class Rights extends EventTarget {
   /** Settled once the first answer has come, or has failed to. */
@@ -17,14 +18,24 @@ export class Rights extends EventTarget {
   constructor(servers, settings) {
     super();
     this.#servers = servers;
-    this.#ask();
-    settings.addEventListener("change", () => this.#ask()); // Signing in sets the name.
-    setInterval(() => document.hidden || this.#ask(), AGAIN_MS);
+    this.refresh();
+    settings.addEventListener("change", () => this.refresh()); // Signing in sets the name.
+    setInterval(() => document.hidden || this.refresh(), AGAIN_MS);
   }
 
   /** Whether the user is an admin of all files. */
   get isAdmin() {
     return this.#known.is_admin;
+  }
+
+  /** Whether the cluster has users, and the visitor isn't signed in as one. */
+  get isSignedOut() {
+    return Boolean(this.#known.is_signed_out);
+  }
+
+  /** Whether an admin has to create an S3 key before the user can share links. */
+  get needsKey() {
+    return Boolean(this.#known.needs_key);
   }
 
   /** Return whether the user may change a file, or everything in a folder. */
@@ -37,16 +48,20 @@ export class Rights extends EventTarget {
     return this.mayChange(folder) || this.#known.write.some((prefix) => prefix.startsWith(folder));
   }
 
-  #ask() {
+  /** Ask the server again, and return `ready`. */
+  refresh() {
     const question = this.#servers.request("rights", { as: "json", accept: [401, 404] });
     this.#latest = question;
     this.ready = question.then(
-      ({ ok, body }) => {
-        if (!ok || question !== this.#latest || JSON.stringify(body) === JSON.stringify(this.#known)) return;
-        this.#known = body;
+      ({ status, body }) => {
+        if (status === 404 || question !== this.#latest) return;
+        const rights = status === 401 ? LOCKED_OUT : body;
+        if (JSON.stringify(rights) === JSON.stringify(this.#known)) return;
+        this.#known = rights;
         this.dispatchEvent(new Event("change"));
       },
       () => {},
     );
+    return this.ready;
   }
 }

@@ -19,7 +19,9 @@ export class Unreachable extends Error {
 /** A server has refused a request. */
 export class Refused extends Error {
   constructor(status, detail) {
-    super(detail ? sentence(detail) : `The server answered with status ${status}.`);
+    // The server's explanation of a 401 is about HTTP headers, which only helps programmers.
+    const why = status === 401 ? "you need to sign in first" : detail;
+    super(why ? sentence(why) : `The server answered with status ${status}.`);
     this.status = status;
   }
 }

@@ -9,7 +9,12 @@ const DAY_SECONDS = 86400;
 const DURATIONS = { "10 minutes": 600, "1 hour": 3600, "1 day": DAY_SECONDS, "7 days": 7 * DAY_SECONDS };
 
 /** Ask how long the link shall work, and show it. */
-export async function share({ files, settings, cluster }, path) {
+export async function share({ files, settings, cluster, rights }, path) {
+  await rights.refresh();
+  if (rights.needsKey) return explainMissingKey(settings.clientName);
+  const hint = rights.isSignedOut
+    ? "You aren't signed in, so the link works only while the file is public."
+    : "If you are signed in, the link is signed with your S3 key, which is created on first use.";
   const duration = element(
     "select",
     { id: "link-duration", autofocus: true },
@@ -27,7 +32,7 @@ export async function share({ files, settings, cluster }, path) {
     title: "Share this file",
     content: [
       element("p", {}, "Anybody with the link can read the file without signing in, also after it has changed."),
-      element("p", { class: "hint" }, "Links are signed with your S3 key. If you have none, this makes one."),
+      element("p", { class: "hint" }, hint),
       element("label", { for: duration.id }, "The link works for"),
       duration,
       element("label", { for: endpoint.id }, "Public S3 address, if there is a proxy"),
@@ -41,6 +46,18 @@ export async function share({ files, settings, cluster }, path) {
     const url = await files.share(path, seconds, endpoint.value || null);
     settings.linkEndpoint = endpoint.value;
     await showLink(url, Date.now() + seconds * 1000);
+  });
+}
+
+function explainMissingKey(user) {
+  return ask({
+    title: "Sharing requires an S3 key",
+    content: [
+      element("p", {}, "Links are signed with your S3 key, and you don't have one yet. Ask an admin to run:"),
+      element("pre", {}, `bin/fs users key ${user}`),
+    ],
+    buttons: [{ name: "close", text: "Close", kind: "main" }],
+    canCancel: false,
   });
 }
 

@@ -383,8 +383,16 @@ class Reader:
 
     def _get_rights(self, caller: Caller) -> answers.Status:
         rights = self._access.rights(caller)
+        users = self._store.users.by_name
+        name = self._access.user_of(caller)
+        user = users.get(name)
         return answers.Status(
-            {"write": [each.decode(errors="replace") for each in rights.write], "is_admin": rights.has_all}
+            {
+                "write": [each.decode(errors="replace") for each in rights.write],
+                "is_admin": rights.has_all,
+                "is_signed_out": bool(users) and not name,
+                "needs_key": user is not None and not user.key and not rights.cover(user.permissions),
+            }
         )
 
     def _list_quotas(self, caller: Caller) -> answers.Quotas | Error:
