@@ -11,6 +11,7 @@ const AGAIN_MS = 1000;
 const [RELOAD_MS_MIN, RELOAD_MS_PER_ENTRY, RELOAD_MS_MAX] = [200, 1, 60_000];
 const CHECK_EXPIRY_MS = 2000;
 const CHECKED_AT_ONCE = 20;
+const WILDCARD = /[*?]/;
 
 export class Listing extends EventTarget {
   /** In natural order. See `Entry` in requests.js. */
@@ -54,14 +55,16 @@ export class Listing extends EventTarget {
     return this.#byKey.get(key);
   }
 
-  /** Return the entries whose paths contain every word of a text, in any order, whatever the case. */
+  /** Return the entries whose paths match every word or pattern of a text, in any order, whatever the case. */
   search(text) {
     const wanted = folded(text);
     let found = this.#found && wanted.startsWith(this.#found.text) ? this.#found.entries : this.entries;
     for (const word of wanted.split(/\s+/)) {
-      found = found.filter((entry) => (entry.folded ??= folded(entry.path)).includes(word));
+      const matches = matcherOf(word);
+      found = found.filter((entry) => matches((entry.folded ??= folded(entry.path))));
     }
-    this.#found = { text: wanted, entries: found };
+    // Typing more narrows a search for words, but not for patterns: *.js excludes what *.json finds.
+    this.#found = WILDCARD.test(wanted) ? null : { text: wanted, entries: found };
     return found;
   }
 
@@ -183,6 +186,15 @@ export class Listing extends EventTarget {
 /** Return what identifies an entry while its other properties change. */
 export function keyOf({ path, isFolder }) {
   return `${isFolder ? "folder" : "file"} ${path}`;
+}
+
+/** Return a test for paths. A word may occur anywhere. A pattern must match from the start of a name to the end. */
+function matcherOf(word) {
+  if (!WILDCARD.test(word)) return (path) => path.includes(word);
+  const escaped = word.replace(/[\\^$.+()[\]{}|]/g, "\\$&");
+  const source = escaped.replaceAll("?", "[^/]").replace(/\*\*\/\*|\*+/g, ".*");
+  const pattern = new RegExp(`(^|/)${source}$`, "su");
+  return (path) => pattern.test(path) || path.includes(word);
 }
 
 /** Accents have two encodings, and keyboards produce only one of them. */

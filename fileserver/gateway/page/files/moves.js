@@ -12,7 +12,7 @@ import { askToReplace, pathField } from "./questions.js";
 const LIST_AFTER_MS = 200;
 const FOLDERS_MAX = 500;
 
-/** Ask for a new name for a file or folder, and rename it. */
+/** Ask for a new name for a file or folder, and rename it. Return its new path, or null if it kept the old one. */
 export async function rename(page, entry) {
   const { path, isFolder } = entry;
   const name = baseName(path).replace(/\/$/, "");
@@ -24,8 +24,9 @@ export async function rename(page, entry) {
     buttons: [{ name: "rename", text: "Rename", kind: "main" }],
     check: () => (field.value === "" ? "Enter a name." : whyImpossible(planned())),
   });
-  if (!pressed || planned().to === path) return;
-  await execute(page, [planned()], () => `Renamed ${shownPath(name)} to ${shownPath(field.value)}`);
+  if (!pressed || planned().to === path) return null;
+  const isRenamed = await execute(page, [planned()], () => `Renamed ${shownPath(name)} to ${shownPath(field.value)}`);
+  return isRenamed ? planned().to : null;
 }
 
 /** Ask for a folder, beginning at `start`, and move files and folders into it. */
@@ -68,16 +69,17 @@ function whyImpossible({ path, isFolder, to }) {
   return whyInvalidPath(to);
 }
 
-/** Move entries to their paths `to`, and say what `describe` makes of those that were moved. */
+/** Move entries to their paths `to`, report the moved ones with `describe`, and return whether there were any. */
 async function execute(page, moves, describe) {
   const { done, left } = await forEach(moves, "Moved", (each) => moveOne(page, each, false));
   const isReplacing = left.length > 0 && (await askToReplace(left.map(({ to }) => to))) === "replace";
   const replaced = isReplacing ? (await forEach(left, "Moved", (each) => moveOne(page, each, true))).done : [];
-  if (done.length + replaced.length === 0) return;
+  if (done.length + replaced.length === 0) return false;
   // Moving back would neither restore replaced files nor separate merged folders.
   const back = done.map((each) => ({ ...each, path: each.to, to: each.path }));
   const undo = () => execute(page, back, (some) => `Moved ${plural(some.length, "item")} back`);
   notify(describe([...done, ...replaced]), { action: replaced.length === 0 && { text: "Undo", run: undo } });
+  return true;
 }
 
 async function moveOne({ files, settings }, { path, isFolder, to }, canReplace) {

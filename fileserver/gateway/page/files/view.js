@@ -173,7 +173,7 @@ export class FilesView {
     this.#wantedKey = keyOf(isFile ? { path, isFolder: false } : before);
     this.#showFile(tab);
     this.#update();
-    if (!isFile && document.activeElement === document.body) this.list.element.focus();
+    if (document.activeElement === document.body) (this.#panel ?? this.list).element.focus();
   }
 
   /** The entry of the folder that is shown. */
@@ -212,6 +212,7 @@ export class FilesView {
   }
 
   #searched() {
+    this.#wantedKey = null;
     this.list.reset();
     this.#update();
   }
@@ -248,11 +249,18 @@ export class FilesView {
     const only = entries.length === 1 ? entries[0] : null;
     const isWholeFolder = !only && this.#selection.isAll && !this.#isSearching() && this.#listing.isComplete;
     if (action !== "download" && !this.#mayChange(entries)) return;
-    if (action === "rename" && only) await rename(page, only);
+    if (action === "rename" && only) await this.#rename(only);
     else if (action === "move") await move(page, entries, this.#folder);
     else if (action === "download") await download(page, isWholeFolder ? [this.#own] : entries);
     else if (action === "remove")
       await (only?.isFolder === false ? deleteFile(page, only) : deleteEntries(page, entries));
+  }
+
+  async #rename(entry) {
+    const path = await rename(this.#page, entry);
+    if (path === null || this.#closed.signal.aborted) return;
+    this.#wantedKey = keyOf({ ...entry, path });
+    this.#update();
   }
 
   #mayChange(entries) {
@@ -278,7 +286,8 @@ export class FilesView {
     this.#showEmpty(isEmpty, isSearching);
     this.list.set(entries);
     this.#selection.keepWithin(entries);
-    if (listing.isComplete) {
+    // The row of a new or renamed file appears only when the watch reports it.
+    if (listing.get(this.#wantedKey)) {
       this.list.activate(this.#wantedKey);
       this.#wantedKey = null;
     }
@@ -343,11 +352,15 @@ export class FilesView {
     this.#empty.hidden = !isEmpty;
     this.list.element.hidden = isEmpty;
     this.#head.hidden = isEmpty;
-    const kind = isSearching ? "search" : `folder ${this.#folder}`;
+    const mayAdd = this.#page.rights.mayChangeIn(this.#folder);
+    const kind = isSearching ? "search" : `folder ${mayAdd} ${this.#folder}`;
     if (!isEmpty || this.#empty.dataset.shown === kind) return; // A button that is replaced can't be pressed.
     this.#empty.dataset.shown = kind;
     if (isSearching) {
-      fill(this.#empty, element("h2", {}, "Nothing found"), element("p", {}, "Every word must occur in the path."));
+      const hint = "Every word must occur in the path. Patterns such as *.json work too.";
+      fill(this.#empty, element("h2", {}, "Nothing found"), element("p", {}, hint));
+    } else if (!mayAdd) {
+      fill(this.#empty, element("h2", {}, "No files"), element("p", {}, "There is nothing here that you may read."));
     } else if (this.#folder !== "") {
       fill(
         this.#empty,
