@@ -16,16 +16,18 @@ const KEYS = [
   ["U", "Upload files"],
   ["E", "Edit the open file"],
   ["Delete", "Delete what is selected"],
-  ["Ctrl S", "Save"],
+  ["Ctrl S", "Save and keep editing"],
   ["Esc", "Stop editing or selecting, or close the file"],
   ["?", "Show this list"],
 ];
 
 export function handleShortcuts({ settings }) {
   addEventListener("keydown", (event) => {
-    const isTyping = event.target.closest("input:not([type=checkbox]), textarea, select, dialog") !== null;
+    const isTyping = event.target.closest("input:not([type=checkbox]), textarea, select, dialog, .editor") !== null;
     if (isTyping || event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.key.length === 1 && !settings.hasLetterKeys) return;
+    // Letters that were meant for the editor must not move the file, even if the field has lost the focus.
+    if (/^[a-z]$/i.test(event.key) && document.querySelector(".editor") !== null) return;
     if (event.key === "?") showKeys(settings);
     else if (event.key === "/") focusSearch();
     else {

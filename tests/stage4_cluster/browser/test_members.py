@@ -37,6 +37,8 @@ def test_the_page_outlives_the_servers_that_there_were_when_it_was_opened(cluste
     trio.run(remove_servers, cluster)
     expect(page.locator("#connection")).to_have_text(re.compile("Connected to server [34]"))
     page.keyboard.press("Control+s")
+    expect(page.get_by_text("Saved notes")).to_be_visible()
+    page.keyboard.press("Escape")
     content = page.get_by_label("Content", exact=True)
     expect(content).to_have_text("written while they were there\n")
     trio.run(write, cluster, 3, "live again\n")

@@ -56,10 +56,10 @@ def test_unsaved_text_survives_the_death_of_the_leader(cluster: Cluster, visit: 
     expect(connection).to_have_text(re.compile(f"Connected to server [^{leader}]"))
     expect(text).to_have_value("written before the leader died\n")
     page.keyboard.press("Control+s")
-    expect(page.get_by_label("Content", exact=True)).to_have_text("written before the leader died\n")
+    expect(page.get_by_text("Saved survivor")).to_be_visible()
     assert http(cluster, "GET", "/files/survivor") == b"written before the leader died\n"
     write(cluster, "survivor", "live again\n")
-    expect(page.get_by_label("Content", exact=True)).to_have_text("live again\n")
+    expect(text).to_have_value("live again\n")
     page.get_by_role("link", name="Overview", exact=True).click()
     expect(page.get_by_role("heading", level=1)).to_have_text(f"Server {leader} is down")
 
@@ -98,7 +98,7 @@ def test_the_editor_gets_all_of_a_text_that_was_shown_in_part(cluster: Cluster, 
 
 @pytest.mark.slow
 def test_the_editor_warns_if_only_the_beginning_of_a_file_is_text(cluster: Cluster, visit: Visit) -> None:
-    http(cluster, "PUT", "/files/mixed", (b"word " * 200 + b"\n") * 600 + "é\n".encode("latin-1"))
+    http(cluster, "PUT", "/files/mixed", (b"word " * 200 + b"\n") * 600 + b"\0\n")
     page = visit("#/file/mixed")
     page.get_by_role("link", name="Edit").click()
     expect(page.get_by_text("This file isn't text. Saving replaces all of it.")).to_be_visible()
@@ -155,7 +155,7 @@ def test_line_ends_stay_as_they_are(cluster: Cluster, visit: Visit) -> None:
     page = visit("#/file/dos?edit")
     page.get_by_label("Text").fill("one\ntwo\nthree\n")
     page.keyboard.press("Control+s")
-    expect(page.get_by_label("Content", exact=True)).to_contain_text("three")
+    expect(page.get_by_text("Saved dos")).to_be_visible()
     assert http(cluster, "GET", "/files/dos") == b"one\r\ntwo\r\nthree\r\n"
 
 
@@ -338,6 +338,8 @@ def test_everything_works_with_the_keyboard(cluster: Cluster, visit: Visit) -> N
     expect(page.get_by_label("Text")).to_be_focused()
     keyboard.type("typed")
     keyboard.press("Control+s")
+    expect(page.get_by_text("Saved keys/first.txt")).to_be_visible()
+    keyboard.press("Escape")
     expect(page.get_by_label("Content", exact=True)).to_have_text("typed")
     keyboard.press("/")
     keyboard.type("first KEYS")

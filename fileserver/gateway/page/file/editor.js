@@ -1,12 +1,16 @@
 /** Edits a text. What isn't saved yet survives reloading, lost connections and changes by others. */
 
+import { fileAddress } from "../addresses.js";
 import { attempt, dismissNotices, notify } from "../parts/dialogs.js";
-import { element, fill } from "../parts/elements.js";
+import { element, fill, setText } from "../parts/elements.js";
 import { shownPath } from "../files/paths.js";
 import { icon } from "../parts/icons.js";
 import { Conflict } from "../files/requests.js";
 import { conflictView } from "./conflict.js";
-import { lineEnd, textOf } from "./kinds.js";
+import { UTF_8, decode, describeEncoding, encode } from "./encodings.js";
+import { ENDING_NAMES, endingsIn, normalized, restoreEndings } from "./line_endings.js";
+import { askAbout, findMistake, firstConflict } from "./mistakes.js";
+import { NumberedField } from "./numbered_field.js";
 
 const KEEP_AFTER_MS = 300;
 
@@ -14,43 +18,57 @@ export class Editor {
   #page;
   #path;
   #onclose;
-  /** The text that the user began with, with its own line ends. */
+  #onsave;
+  /** The stored text, with its own line endings; null if it is binary or no longer known. */
+  #original = "";
+  /** The same text as the field would hold it. */
   #base = "";
+  #encoding = UTF_8;
+  /** The line ending for new lines. */
+  #ending = "\n";
   /** The version that will be replaced; null if the file doesn't exist yet, undefined until the first `show`. */
   #version = undefined;
   #timer = null;
   #isSaving = false;
+  /** Whether the user has asked for a save that hasn't started yet. */
+  #isSaveWanted = false;
+  #closesAfterSave = false;
+  #hadConflicts = false;
   #closed = new AbortController();
-  #field = element("textarea", {
-    "aria-label": "Text",
-    spellcheck: "false",
-    autocapitalize: "off",
-    oninput: () => this.#typed(),
-  });
+  #field = new NumberedField(() => this.#typed());
   #note = element("div", { role: "status" });
-  #save = element("button", { class: "main", onclick: () => this.#saveText() }, icon("check"), "Save");
+  #format = element("span", { class: "hint" });
+  #leave = element("button", { onclick: () => this.#discard() }, "Done");
   #writing = element(
     "div",
     { class: "writing" },
     this.#note,
-    this.#field,
+    this.#field.element,
     element(
       "div",
       { class: "buttons" },
-      element("span", { class: "hint keys-hint" }, "Ctrl S saves"),
-      element("button", { onclick: () => this.#discard() }, "Discard"),
-      this.#save,
+      this.#format,
+      element("span", { class: "hint keys-hint" }, "Ctrl S saves without closing"),
+      this.#leave,
+      element("button", { class: "main", onclick: () => this.#save({ closes: true }) }, icon("check"), "Save"),
     ),
   );
 
-  /** @param {({isSaved: boolean}?) => void} onclose called when the user has finished editing */
-  constructor(page, path, onclose) {
+  /**
+   * @param {() => void} listeners.onclose called when the user has finished editing
+   * @param {(version: number, bytes: Uint8Array) => void} listeners.onsave called after each save
+   */
+  constructor(page, path, { onclose, onsave }) {
     this.#page = page;
     this.#path = path;
     this.#onclose = onclose;
+    this.#onsave = onsave;
+    const { signal } = this.#closed;
     // Reloading doesn't wait for the timer.
-    addEventListener("pagehide", () => this.#keep(), { signal: this.#closed.signal });
-    this.element = element("div", { class: "editor", onkeydown: (event) => this.#key(event) }, this.#writing);
+    addEventListener("pagehide", () => this.#keep(), { signal });
+    addEventListener("keydown", (event) => this.#saveKey(event), { signal });
+    const onkeydown = (event) => this.#escapeKey(event);
+    this.element = element("div", { class: "editor", tabindex: "-1", onkeydown }, this.#writing);
   }
 
   /** Begin with a file, or take notice that it has changed. Null: there is no such file. */
@@ -59,8 +77,8 @@ export class Editor {
     if (this.#version === undefined) {
       await this.#begin(file);
     } else if (version !== this.#version && !this.#isSaving) {
-      if (this.#isChanged()) this.#warn(version);
-      else this.#edit(textOf(file?.bytes ?? new Uint8Array()) ?? "", version);
+      if (this.#isChanged() || file === null) this.#warn(version);
+      else this.#edit(file);
     }
   }
 
@@ -70,52 +88,69 @@ export class Editor {
   }
 
   async #begin(file) {
-    this.#version = null;
-    const text = file === null ? "" : textOf(file.bytes);
     const draft = this.#page.settings.draft(this.#path);
-    if (draft === null) {
-      this.#edit(text, file?.version ?? null);
-      if (text === null)
-        fill(this.#note, element("p", { class: "note warn" }, "This file isn't text. Saving replaces all of it."));
-    } else {
-      const isCurrent = draft.version === (file?.version ?? null);
-      const old =
-        isCurrent || draft.version === null
-          ? null
-          : await this.#page.files.read(this.#path, { version: draft.version });
-      this.#edit(isCurrent ? text : old?.bytes ? textOf(old.bytes) : null, draft.version);
-      this.#field.value = draft.text;
-      if (!isCurrent) this.#warn(file?.version ?? null);
-    }
-    this.#field.focus({ preventScroll: true });
-    this.#field.setSelectionRange(0, 0);
+    this.#edit(file);
+    // The drafts of release 0.7.0 and earlier include the BOM.
+    if (draft !== null) this.#field.value = draft.text.replace(/^\ufeff/, "");
+    this.#showState();
+    this.#jumpToConflict();
+    if (draft !== null && draft.version !== this.#version) await this.#resumeOutdated(draft.version);
   }
 
-  /** Edit a text that belongs to a version of the file. The text is null if it is no longer known. */
-  #edit(text, version) {
-    this.#base = text;
+  /** Continue a draft of an earlier version. Merging needs that version's text, if it is still kept. */
+  async #resumeOutdated(version) {
+    const current = this.#version;
+    this.#setBase(null, version);
+    this.#warn(current);
+    if (version === null) return;
+    const old = await this.#page.files.read(this.#path, { version }).catch(() => null);
+    if (old?.bytes && this.#base === null) this.#adopt(old.bytes, this.#version);
+  }
+
+  /** Replace the field's text with that of a file. Null: there is no such file. */
+  #edit(file) {
+    this.#adopt(file?.bytes ?? new Uint8Array(), file?.version ?? null);
+    this.#field.value = this.#base ?? "";
+    const warning = "This file isn't text. Saving replaces all of it.";
+    fill(this.#note, this.#base === null && element("p", { class: "note warn" }, warning));
+  }
+
+  /** Base the next save on a version of the file, including its encoding and line endings. */
+  #adopt(bytes, version) {
+    const { text = null, encoding = this.#encoding } = decode(bytes) ?? {};
+    const endings = endingsIn(text ?? "");
+    this.#setBase(text, version);
+    this.#encoding = encoding;
+    this.#ending = endings[0] ?? this.#ending;
+    const endingName = endings.length > 1 ? "mixed line endings" : ENDING_NAMES[this.#ending];
+    setText(this.#format, `${describeEncoding(encoding)} · ${endingName}`);
+  }
+
+  #setBase(text, version) {
+    this.#original = text;
+    this.#base = text === null ? null : normalized(text);
     this.#version = version;
-    this.#field.value = text ?? "";
-    const isMixed = text !== null && lineEnd(text) === null;
-    fill(
-      this.#note,
-      isMixed &&
-        element("p", { class: "note" }, "The lines of this file end in different ways. Saving makes them alike."),
-    );
   }
 
-  /** The text as it will be saved: with the line ends that the file had. */
-  get #text() {
-    return lineEnd(this.#base ?? "") === "\r\n" ? this.#field.value.replaceAll("\n", "\r\n") : this.#field.value;
+  #jumpToConflict() {
+    const position = firstConflict(this.#field.value);
+    this.#hadConflicts ||= position !== null;
+    this.#field.jumpTo(position ?? this.#field.position);
   }
 
   #isChanged() {
-    return this.#field.value !== this.#base?.replace(/\r\n?/g, "\n");
+    return this.#field.value !== this.#base;
   }
 
   #typed() {
+    this.#showState();
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => this.#keep(), KEEP_AFTER_MS);
+  }
+
+  #showState() {
+    setText(this.#leave, this.#isChanged() ? "Discard" : "Done");
+    this.#leave.disabled = this.#isSaving;
   }
 
   #keep() {
@@ -143,28 +178,63 @@ export class Editor {
     if (version === null) this.#version = null;
   }
 
-  async #saveText() {
+  /** Save the text. If a save is in progress, save again after it. */
+  async #save({ closes }) {
+    this.#closesAfterSave = closes;
+    this.#isSaveWanted = true;
     if (this.#isSaving) return;
+    this.#isSaving = true;
+    this.#showState();
     dismissNotices();
     this.#keep();
-    this.#isSaving = true;
-    this.#save.disabled = true;
+    let isSaved;
+    do {
+      this.#isSaveWanted = false;
+      const text = this.#field.value;
+      isSaved = (await this.#confirm(text)) && (await this.#write(text));
+    } while (isSaved && this.#isSaveWanted && this.#isChanged());
+    this.#isSaving = false;
+    this.#showState();
+    // The user may have kept typing during the request, or opened something else.
+    const isFinished = isSaved && !this.#isChanged() && !this.#closed.signal.aborted;
+    if (isFinished && this.#closesAfterSave) this.#onclose();
+  }
+
+  /** Return whether to save a text. Ask first if it looks broken. */
+  async #confirm(text) {
+    const mistake = findMistake(this.#path, text, this.#base, this.#hadConflicts);
+    if (mistake === null) return true;
+    const answer = await askAbout(mistake, text);
+    if (answer === "jump") this.#field.jumpTo(mistake.position);
+    else this.#field.focus();
+    return answer === "save";
+  }
+
+  /** Write a text in the file's own format, and return whether that succeeded. */
+  async #write(text) {
     try {
-      const text = this.#text;
-      this.#version = await this.#page.files.write(this.#path, text, this.#version);
-      this.#base = text;
+      const stored = restoreEndings(text, this.#original ?? "", this.#ending);
+      const bytes = encode(stored, this.#encoding);
+      const version = await this.#page.files.write(this.#path, bytes, this.#version);
+      this.#setBase(stored, version);
+      this.#hadConflicts = firstConflict(text) !== null;
       this.#keep();
+      fill(this.#note);
       notify(`Saved ${shownPath(this.#path)}`);
-      // The user may have gone on typing during the request.
-      if (!this.#isChanged()) this.#onclose({ isSaved: true });
+      this.#onsave(version, bytes);
+      return true;
     } catch (error) {
       if (error instanceof Conflict && error.version !== null) await this.#compare(error.version);
       else if (error instanceof Conflict) this.#warn(null);
-      else notify(`Not saved yet. ${error.message} Your text stays here.`, { isProblem: true });
-    } finally {
-      this.#isSaving = false;
-      this.#save.disabled = false;
+      else this.#showFailure(`Not saved yet. ${error.message} Your text stays here.`);
+      return false;
     }
+  }
+
+  /** Show why a save failed, until the next one succeeds. */
+  #showFailure(text) {
+    if (this.#closed.signal.aborted) notify(text, { isProblem: true });
+    else fill(this.#note, element("p", { class: "note warn", role: "alert" }, icon("alert"), text));
   }
 
   /** Show the user's text and the present one side by side, and go on with what the user decides. */
@@ -174,15 +244,16 @@ export class Editor {
       const present = await this.#page.files.read(this.#path);
       if (present === null) return this.#warn(null);
       const change = this.#page.history.change(version);
+      const theirs = decode(present.bytes);
       const view = conflictView({
         base: this.#base,
-        mine: this.#text,
-        theirs: textOf(present.bytes),
+        mine: this.#field.value,
+        theirs: theirs && normalized(theirs.text),
         title: `version ${present.version}${change?.client ? ` by ${change.client}` : ""}`,
         choose: (text, isFinal) => this.#resolve(text, isFinal, present),
       });
       fill(this.element, view);
-      view.querySelector("button.main")?.focus();
+      this.element.focus(); // The user may still be typing, and a space would press a focused button.
     });
   }
 
@@ -190,37 +261,50 @@ export class Editor {
   #resolve(text, isFinal, present) {
     fill(this.element, this.#writing);
     if (text === null) return this.#discard();
-    this.#edit(textOf(present.bytes), present.version);
-    this.#field.value = text.replace(/\r\n?/g, "\n");
+    this.#adopt(present.bytes, present.version);
+    this.#field.value = text;
     this.#keep();
-    if (isFinal) return this.#saveText();
-    fill(this.#note, element("p", { class: "note" }, "This has the changes of both. Check it, then save."));
-    this.#field.focus();
+    this.#showState();
+    const advice =
+      firstConflict(text) === null
+        ? "Both sets of changes are combined. Check the result, then save."
+        : "Resolve each conflict between <<<<<<< and >>>>>>>, remove the markers, then save.";
+    fill(this.#note, !isFinal && element("p", { class: "note" }, advice));
+    this.#jumpToConflict();
+    if (isFinal) this.#save({ closes: this.#closesAfterSave });
   }
 
   #discard() {
-    const [text, version] = [this.#field.value, this.#version];
+    const text = this.#field.value;
+    const version = this.#version;
     const wasChanged = this.#isChanged();
-    this.#field.value = this.#base?.replace(/\r\n?/g, "\n") ?? "";
+    this.#field.value = this.#base ?? "";
     this.#page.settings.dropDraft(this.#path);
     this.#version = undefined;
     this.#onclose();
     if (!wasChanged) return;
     const undo = () => {
       this.#page.settings.keepDraft(this.#path, text, version);
-      location.hash = `${location.hash.replace(/\?.*/, "")}?edit`;
+      location.hash = fileAddress(this.#path, "edit");
     };
     notify("Your changes were discarded.", { action: { text: "Undo", run: undo } });
   }
 
-  #key(event) {
-    if (event.key === "s" && (event.ctrlKey || event.metaKey)) {
-      event.preventDefault();
-      this.#saveText();
-    } else if (event.key === "Escape") {
-      event.stopPropagation();
-      this.#keep();
-      this.#onclose();
-    }
+  /** Handle Ctrl+S wherever the focus is, or the browser would offer to save the web page. */
+  #saveKey(event) {
+    const withControl = (event.ctrlKey || event.metaKey) && !event.altKey;
+    if (!withControl || event.key.toLowerCase() !== "s") return;
+    event.preventDefault();
+    const isAsking = !this.#writing.isConnected || document.querySelector("dialog[open]") !== null;
+    if (isAsking || event.repeat) return;
+    this.#field.focus();
+    this.#save({ closes: false });
+  }
+
+  #escapeKey(event) {
+    if (event.key !== "Escape" || event.isComposing) return;
+    event.stopPropagation();
+    this.#keep();
+    this.#onclose();
   }
 }

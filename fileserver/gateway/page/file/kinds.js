@@ -1,5 +1,7 @@
 /** What a file's bytes are. */
 
+import { decode } from "./encodings.js";
+
 export const PDF = "application/pdf";
 const IMAGES = [
   ["image/png", [0x89, 0x50, 0x4e, 0x47]],
@@ -23,15 +25,9 @@ const MEDIA = [
 ];
 const SIGNATURE_BYTES = 64;
 
-/** Return the text in these bytes, or null if they are no text. `isWhole` is false if more bytes follow. */
+/** Return the text in these bytes, or null if they are binary. `isWhole` is false if more bytes follow. */
 export function textOf(bytes, isWhole = true) {
-  if (bytes.includes(0)) return null;
-  try {
-    // A character may be cut in two at the end. A byte order mark is kept, so that saving doesn't remove it.
-    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes, { stream: !isWhole });
-  } catch {
-    return null;
-  }
+  return decode(bytes, isWhole)?.text ?? null;
 }
 
 /** Return the type of an image that browsers can show, or null. */
@@ -51,15 +47,4 @@ export function mediaType(bytes) {
 
 function beginningOf(bytes) {
   return String.fromCharCode(...bytes.subarray(0, SIGNATURE_BYTES));
-}
-
-/**
- * Return the line ends of a text: "\n" or "\r\n", or null if it has several kinds.
- *
- * Text fields turn all of them into "\n".
- */
-export function lineEnd(text) {
-  const ends = new Set(text.match(/\r\n|\r|\n/g));
-  if (ends.size > 1 || ends.has("\r")) return null;
-  return ends.has("\r\n") ? "\r\n" : "\n";
 }

@@ -48,7 +48,7 @@ export class FilePanel {
     const folder = folderOf(path);
     this.element = element(
       "article",
-      { class: "file" },
+      { class: "file", tabindex: "-1" },
       element(
         "header",
         {},
@@ -119,8 +119,13 @@ export class FilePanel {
       await this.#page.rights.ready;
       signal.throwIfAborted();
       this.#file = file;
+      this.#facts.hidden = false;
     } catch (error) {
-      if (signal.aborted) return;
+      // An open editor stays usable. Its next save notices any change that this read has missed.
+      if (signal.aborted || (this.#tab === "edit" && this.#part instanceof Editor)) return;
+      this.#part?.close();
+      this.#part = null;
+      this.#facts.hidden = true;
       const again = element("button", { onclick: () => this.#read() }, "Try again");
       fill(this.#body, element("p", { class: "note warn" }, error.message, again));
       return;
@@ -133,21 +138,42 @@ export class FilePanel {
     if (this.#tab === "edit" && this.#file !== null && this.#file.bytes.length < this.#file.size) return this.#read();
     // The versions of a file that is gone can be restored.
     const isHistory = this.#tab === "history" || this.#file === null;
-    const Part = this.#tab === "edit" ? Editor : isHistory ? Versions : Content;
+    const mayEdit = this.#part instanceof Editor || this.#page.rights.mayChange(this.path);
+    let Part = isHistory ? Versions : Content;
+    if (this.#tab === "edit" && mayEdit) Part = Editor;
+    const focused = document.activeElement;
     if (!(this.#part instanceof Part)) {
       this.#part?.close();
-      this.#part = new Part(this.#page, this.path, (how) => this.#leaveEditor(how));
+      this.#part = new Part(this.#page, this.path, {
+        onclose: () => this.#leaveEditor(),
+        onsave: (version, bytes) => this.#saved(version, bytes),
+      });
       fill(this.#body, this.#part.element);
     }
     this.#part.show(this.#file);
     this.#details.show(Part === Content ? this.#file : null);
     this.#showFacts();
     this.#showActions();
+    if (!focused.isConnected && document.activeElement === document.body) this.#refocus(focused);
   }
 
-  #leaveEditor({ isSaved = false } = {}) {
-    if (this.#file === null && !isSaved) return this.#onclose();
-    if (isSaved) this.#file = undefined; // It is read again.
+  /** Focus the control that has replaced a removed one, or else the panel. */
+  #refocus(removed) {
+    const labelOf = (control) => control.getAttribute("aria-label") ?? control.textContent;
+    const controls = [...this.#actions.children, ...this.#tabs.children];
+    const successor = controls.find((control) => labelOf(control) === labelOf(removed));
+    (successor ?? this.element).focus();
+  }
+
+  /** Take in what the editor has saved. Reading again aborts any earlier read, which could return the old text. */
+  #saved(version, bytes) {
+    if (this.#closed.signal.aborted) return;
+    this.#file = { expiresAtMs: null, ...this.#file, version, bytes, size: bytes.length };
+    this.#read();
+  }
+
+  #leaveEditor() {
+    if (this.#file === null) return this.#onclose();
     location.replace(fileAddress(this.path));
   }
 
@@ -156,7 +182,8 @@ export class FilePanel {
     this.#expiry.button.hidden = !file;
     this.#expiry.button.disabled = !this.#page.rights.mayChange(this.path);
     if (!file) {
-      const missing = this.#tab === "edit" ? "A new file: save it to create it." : "There is no such file at present.";
+      const isNew = this.#part instanceof Editor;
+      const missing = isNew ? "A new file: save it to create it." : "There is no such file at present.";
       setText(this.#facts, file === null ? missing : "Loading…");
       return;
     }

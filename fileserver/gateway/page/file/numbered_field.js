@@ -1,0 +1,85 @@
+/** A text field with line numbers. Lines don't wrap, so the scroll position alone determines the visible numbers. */
+
+import { element, setText } from "../parts/elements.js";
+
+/** Return the number of the line that contains a position, counting from 1. */
+export function lineAt(text, position) {
+  let line = 1;
+  for (let at = text.indexOf("\n"); at >= 0 && at < position; at = text.indexOf("\n", at + 1)) line += 1;
+  return line;
+}
+
+export class NumberedField {
+  #lines = 1;
+  #numbers = element("div", {});
+  #field = element("textarea", {
+    "aria-label": "Text",
+    spellcheck: "false",
+    autocapitalize: "off",
+    wrap: "off",
+    oninput: () => this.#countLines(),
+    onscroll: () => this.#showNumbers(),
+  });
+  element = element(
+    "div",
+    { class: "numbered" },
+    element("div", { class: "line-numbers", "aria-hidden": "true" }, this.#numbers),
+    this.#field,
+  );
+
+  constructor(oninput) {
+    this.#field.addEventListener("input", oninput);
+    new ResizeObserver(() => this.#showNumbers()).observe(this.#field);
+  }
+
+  get value() {
+    return this.#field.value;
+  }
+
+  /** Replace the text, leaving the caret and the scroll position in place. */
+  set value(text) {
+    const { selectionStart, selectionEnd, scrollLeft, scrollTop } = this.#field;
+    this.#field.value = text;
+    this.#field.setSelectionRange(selectionStart, selectionEnd);
+    this.#field.scrollTo(scrollLeft, scrollTop);
+    this.#countLines();
+  }
+
+  /** The position of the caret. */
+  get position() {
+    return this.#field.selectionStart;
+  }
+
+  focus() {
+    this.#field.focus({ preventScroll: true });
+  }
+
+  /** Move the caret, and scroll its line into the upper part of the field. */
+  jumpTo(position) {
+    this.#field.setSelectionRange(position, position);
+    this.focus();
+    const top = (lineAt(this.value, position) - 1) * this.#lineHeight;
+    this.#field.scrollTo(0, top - this.#field.clientHeight / 3);
+  }
+
+  get #lineHeight() {
+    return parseFloat(getComputedStyle(this.#field).lineHeight);
+  }
+
+  #countLines() {
+    this.#lines = lineAt(this.value, Infinity);
+    this.#numbers.style.width = `${Math.max(2, String(this.#lines).length)}ch`;
+    this.#showNumbers();
+  }
+
+  #showNumbers() {
+    if (!this.#field.isConnected) return;
+    const { scrollTop, clientHeight } = this.#field;
+    const height = this.#lineHeight;
+    const skipped = Math.max(0, Math.floor(scrollTop / height) - 1);
+    const last = Math.min(this.#lines, Math.ceil((scrollTop + clientHeight) / height));
+    const numbers = Array.from({ length: last - skipped }, (_, at) => skipped + at + 1);
+    setText(this.#numbers, numbers.join("\n"));
+    this.#numbers.style.transform = `translateY(${skipped * height - scrollTop}px)`;
+  }
+}

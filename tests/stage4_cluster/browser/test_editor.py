@@ -1,0 +1,207 @@
+"""Editing configuration on the web page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Locator, Page, Route, expect
+
+from fileserver import testing
+from fileserver.client import Client
+
+pytestmark = pytest.mark.full
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[testing.Cluster]:
+    with testing.cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(server: testing.Cluster) -> Iterator[Client]:
+    with Client(server.servers) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def page(browser: Browser, server: testing.Cluster) -> Iterator[Page]:
+    with browser.new_page(base_url=server.url()) as page:
+        yield page
+        assert page.page_errors() == []
+
+
+def edit(page: Page, name: str) -> Locator:
+    page.goto(f"/#/file/{name}?edit")
+    expect(page.get_by_role("heading", name=name)).to_be_visible()
+    field = page.get_by_role("textbox", name="Text")
+    expect(field).to_be_focused()
+    return field
+
+
+def expect_saved(page: Page) -> None:
+    expect(page.get_by_role("button", name="Done")).to_be_enabled()
+
+
+def save(page: Page) -> None:
+    page.keyboard.press("Control+s")
+    expect_saved(page)
+
+
+def test_typing_continues_at_the_caret_after_a_save(page: Page, client: Client) -> None:
+    client.write("caret", "last\n")
+    edit(page, "caret")
+    page.keyboard.type("first\n")
+    save(page)
+    expect(page.locator(".facts")).to_contain_text(f"version {client.read('caret').version}")
+    page.keyboard.type("timeout = 5\n")
+    expect(page.locator(".line-numbers")).to_have_text("1 2 3 4")
+    save(page)
+    assert client.read("caret").content == b"first\ntimeout = 5\nlast\n"
+
+
+def test_a_save_during_a_save_follows_it(page: Page, client: Client) -> None:
+    held: list[Route] = []
+    edit(page, "twice")
+    page.route("**/files/twice", lambda route: route.continue_() if held else held.append(route))
+    page.keyboard.type("one")
+    page.keyboard.press("Control+s")
+    while not held:
+        page.wait_for_timeout(10)
+    page.keyboard.type(" two")
+    page.keyboard.press("Control+s")
+    held[0].continue_()
+    expect_saved(page)
+    page.unroute_all(behavior="wait")
+    assert client.read("twice").content == b"one two"
+
+
+@pytest.mark.parametrize(
+    ("encoding", "bom", "ending", "word"),
+    [
+        ("utf-8", "", "\r", "😀"),
+        ("utf-8", "\ufeff", "\r\n", "名"),
+        ("utf-16-le", "\ufeff", "\r\n", "😀"),
+        ("utf-16-be", "\ufeff", "\n", "名"),
+        ("utf-16-le", "", "\n", "é"),
+        ("utf-16-be", "", "\r\n", "é"),
+        ("latin-1", "", "\n", "Grüße\xa0ÿ"),
+        ("cp1252", "", "\r\n", "€"),
+    ],
+)
+def test_saving_preserves_the_format(
+    page: Page, client: Client, encoding: str, bom: str, ending: str, word: str
+) -> None:
+    name = f"{encoding}-{len(bom)}"
+    client.write(name, f"{bom}old {word}{ending}end".encode(encoding))
+    page.goto(f"/#/file/{name}")
+    expect(page.get_by_label("Content", exact=True)).to_contain_text(f"old {word}")
+    edit(page, name)
+    page.keyboard.insert_text(f"new {word}\n")
+    save(page)
+    assert client.read(name).content == f"{bom}new {word}{ending}old {word}{ending}end".encode(encoding)
+
+
+def test_each_line_keeps_its_own_ending(page: Page, client: Client) -> None:
+    client.write("mixed", b"a\nb\r\nc\rd\r\ne\r\nf\ng")
+    edit(page, "mixed").fill("new\na\nb\nC\nd\nf\ng")
+    save(page)
+    assert client.read("mixed").content == b"new\r\na\nb\r\nC\rd\r\nf\ng"
+
+
+def test_a_character_outside_the_encoding_is_refused(page: Page, client: Client) -> None:
+    client.write("price", b"caf\xe9\n")
+    edit(page, "price").fill("café\n3 €")
+    page.keyboard.press("Control+s")
+    expect(page.get_by_role("alert")).to_contain_text("Latin-1, which can't store the “€” on line 2")
+    assert client.read("price").content == b"caf\xe9\n"
+
+
+def test_a_merge_jumps_to_the_conflict_and_asks_about_markers(page: Page, client: Client) -> None:
+    def stored(value: str) -> bytes:
+        return text.replace("= 120", value).replace("\n", "\r\n").encode("utf-16")
+
+    text = "".join(f"key = {number}\n" for number in range(1, 300))
+    client.write("merged", stored("= 120"))
+    field = edit(page, "merged")
+    field.fill(text.replace("= 120", "= mine"))
+    client.write("merged", stored("= theirs"))
+    page.keyboard.press("Control+s")
+    expect(page.get_by_role("button", name="Combine both")).to_be_visible()
+    page.keyboard.type("timeout = 5\n")  # These keys are neither shortcuts nor an answer.
+    page.get_by_role("button", name="Combine both").click()
+    expect(field).to_have_js_property("selectionStart", text.index("key = 120"))
+    expect(page.locator(".line-numbers")).to_contain_text("120 121 122 123 124")
+    for line in (120, 121):
+        page.keyboard.press("Control+s")
+        page.get_by_role("button", name=f"Go to line {line}").click()
+        expect(page.get_by_role("button", name="Discard")).to_be_enabled()
+        assert client.read("merged").content == stored("= theirs")
+        field.fill(text.replace("= 120", "= mine\n======="))
+    field.fill(text.replace("= 120", "= both"))
+    save(page)
+    assert client.read("merged").content == stored("= both")
+
+
+def test_breaking_json_needs_confirmation(page: Page, client: Client) -> None:
+    client.write("flags", '\ufeff{"a": 1}')
+    field = edit(page, "flags")
+    field.fill('{"a": 1,}')
+    page.keyboard.press("Control+s")
+    expect(page.get_by_role("dialog")).to_contain_text("no longer parses")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("button", name="Discard")).to_be_enabled()
+    assert client.read("flags").content.endswith(b"1}")
+    page.keyboard.press("Control+s")
+    page.get_by_role("button", name="Save anyway").click()
+    expect_saved(page)
+    assert client.read("flags").content.endswith(b"1,}")
+    field.fill("it was already invalid")
+    save(page)
+
+
+def test_an_outdated_draft_is_merged(page: Page, client: Client) -> None:
+    client.write("draft", b"\xe9\r\nb\r\nc\r\n")
+    edit(page, "draft").fill("é\nb\nmine\n")
+    page.goto("/livez")
+    client.write("draft", b"\xe8\r\nb\r\nc\r\n")
+    with page.expect_request_finished(lambda request: "draft?version=" in request.url):
+        edit(page, "draft")
+    page.get_by_role("button", name="Compare").click()
+    page.get_by_role("button", name="Combine both").click()
+    save(page)
+    assert client.read("draft").content == b"\xe8\r\nb\r\nmine\r\n"
+
+
+def test_the_focus_survives_saving_and_renaming(page: Page, client: Client) -> None:
+    def rename(name: str) -> None:
+        page.keyboard.press("F2")
+        page.get_by_label("New name").fill(name)
+        page.keyboard.press("Enter")
+        expect(page.locator("[data-active] a")).to_have_text(name)
+
+    client.write("focus/m", "")
+    edit(page, "focus/a").fill("new")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("article")).to_be_focused()
+    rename("x")
+    expect(page.get_by_role("article")).to_be_focused()
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("article")).to_have_count(0)
+    rename("b")
+    expect(page.get_by_role("grid")).to_be_focused()
+
+
+def test_searching_with_wildcards(page: Page, client: Client) -> None:
+    for name in ("etc/a.json", "etc/b.js", "etc/c.json.bak", "etc/sub/D.JSON"):
+        client.write(name, "")
+    page.goto("/#/files/")
+    for pattern, names in {
+        "*.js": ["etc/b.js"],
+        "*.json": ["etc/a.json", "etc/sub/D.JSON"],
+        "sub ?.j*": ["etc/sub/D.JSON"],
+        "etc/**/*.bak": ["etc/c.json.bak"],
+    }.items():
+        page.get_by_role("searchbox").fill(pattern)
+        expect(page.get_by_role("grid").get_by_role("link")).to_have_text(names)
