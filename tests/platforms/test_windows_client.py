@@ -104,7 +104,7 @@ def test_pip_installs_a_working_command(windows, quintet_cluster, tmp_path, kind
         build = [sys.executable, "-m", "hatchling", "build", "--target=wheel", "--directory", tmp_path]
         subprocess.run(build, cwd=ROOT, env={"PYTHONPATH": tools}, check=True)
         (source,) = tmp_path.glob("*.whl")
-    # A WMI query makes Wine start its desktop, which keeps our pipes open. Python's platform module works without WMI.
+    # Under Wine 8, pip exits early if it can query WMI. Python's platform module works without WMI.
     (tmp_path / "hidden").mkdir()
     (tmp_path / "hidden/_wmi.py").write_text("raise ImportError")
     # Without an index, pip fails if the package needs anything beyond the locked dependencies for Windows.

@@ -18,6 +18,7 @@ from tests.support.processes import Process
 PYTHON_VERSION: Final = "3.12"
 MARKERS: Final = {"sys_platform": "win32", "platform_system": "Windows", "os_name": "nt"}
 _PYTEST: Final = ("pytest", "pluggy", "iniconfig", "packaging", "colorama")
+_HOLD_DESKTOP: Final = "import ctypes; ctypes.windll.user32.GetDesktopWindow(); print(flush=True); input()"
 
 
 def windows_path(path: Path) -> str:
@@ -65,13 +66,13 @@ def booted() -> Iterator[Windows]:
     python = cached(f"windows-python-{PYTHON_VERSION}", _download_python)
     prefix = cached("wine-prefix", _create_prefix)
     libraries = packages(_pins(), PYTHON_VERSION, "win_amd64")
-    # The first program starts Wine's services, which inherit its pipes and keep them open. If that program were a
-    # test's, the test would wait for the end of its output for as long as anybody uses Wine.
-    pipe = subprocess.PIPE
-    with Process(["wine", "cmd"], env=_environment(prefix), stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL) as idle:
+    windows = Windows(python / "python.exe", libraries, prefix)
+    # Wine's services and its desktop inherit the pipes of the first program that needs them, and keep them open. If
+    # that program were a test's, the test would wait for the end of its output for as long as anybody uses Wine.
+    with windows.start("-c", _HOLD_DESKTOP, stderr=subprocess.DEVNULL) as idle:
         assert idle.stdout.read(1), "Wine didn't start"
-        yield Windows(python / "python.exe", libraries, prefix)
-        idle.stdin.write(b"exit\r\n")
+        yield windows
+        idle.stdin.write(b"\r\n")
 
 
 def _pins() -> dict[str, str]:
