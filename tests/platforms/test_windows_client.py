@@ -107,6 +107,8 @@ def test_pip_installs_a_working_command(windows, quintet_cluster, tmp_path, kind
     # Under Wine 8, pip exits early if it can query WMI. Python's platform module works without WMI.
     (tmp_path / "hidden").mkdir()
     (tmp_path / "hidden/_wmi.py").write_text("raise ImportError")
+    # The build backend copies the wheel with a function that Wine 8 lacks. Without it, shutil copies by itself.
+    (tmp_path / "hidden/sitecustomize.py").write_text("import _winapi; del _winapi.CopyFile2")
     # Without an index, pip fails if the package needs anything beyond the locked dependencies for Windows.
     options = ["--isolated", "--no-index", "--no-build-isolation", "--no-compile", "--no-cache-dir"]
     options += ["--prefix", tmp_path, "--log", "pip.log"]
