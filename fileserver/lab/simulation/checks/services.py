@@ -13,11 +13,13 @@ RESULT: Final = b"cache-service-result"
 """Leaders write their term's `signature` to this file, in fenced transactions."""
 ADDRESSES: Final = (b"cache-service-a", b"cache-service-b")
 """Services announce their client's name in these files."""
+_VERSION_MODULUS: Final = 999_983
+"""Versions jump after a recovery, but a signature must fit the smallest simulated file size limit, 20 bytes."""
 
 
 def signature(value: bytes, version: int) -> bytes:
     """Identify a term by the content and version of the election's file."""
-    return b"%s@%d" % (value, version)
+    return b"%s@%d" % (value, version % _VERSION_MODULUS)
 
 
 def check_fencing(model: FilesModel, refused: set[bytes]) -> None:
