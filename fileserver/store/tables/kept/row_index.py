@@ -339,9 +339,7 @@ class RowIndex:
         low, start_at = self.place_of(start_name, start_id, start_path)
         high, end_at = self.place_of(end_name, end_id, end_path)
         numbers = range(low, high + 1)
-        if reverse:
-            numbers = numbers[::-1]
-        for number in numbers:
+        for number in reversed(numbers) if reverse else numbers:
             leaf = self._leaves[number]
             first = start_at if number == low else 0
             stop = end_at if number == high else len(leaf.names)
