@@ -66,7 +66,7 @@ async def refuse_clash(session: AnySession, name: Name, version: int) -> None:
 
 async def existing(session: AnySession, names: Iterable[Name]) -> dict[Name, File]:
     """Return those of some files and folders that exist. A denial counts as no: a permission for conf/ lacks conf."""
-    names = [name for name in names if not is_too_long(name)]
+    names = sorted(name for name in names if not is_too_long(name))  # The order of a set differs between processes.
     queries = [ListFiles(name, limit=1) if is_directory(name) else Info(name) for name in names]
     replies: dict[Name, Reply | ClientError] = {}
     if len(queries) > 1 and isinstance(session, Session):
