@@ -21,9 +21,9 @@ from fileserver.model.commands import Proposal
 from fileserver.model.file_locks import Mode
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.server.service.access import AccessControl
-from fileserver.server.service.accounting.lock_files import has_waiters, held_locks, holder_of
 from fileserver.server.service.accounting.tally import MOUNT, RELAYED
 from fileserver.server.service.caller import Caller
+from fileserver.store.queries.lock_files import has_waiters, held_locks, holder_of
 from fileserver.store.store import Store
 from fileserver.store.tables.lock_table import Held
 
