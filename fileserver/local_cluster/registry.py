@@ -178,9 +178,9 @@ def _is_linked_server_running(link: Path) -> bool:
 
 
 def _holder(pid_file: Path) -> int | None:
-    from fileserver.server.directory import pidfile  # noqa: PLC0415 - only machines that run servers can load it
+    from fileserver.host.process import pid_holder  # noqa: PLC0415 - only machines that run servers can load it
 
-    return pidfile.holder(pid_file)
+    return pid_holder.holder(pid_file)
 
 
 def _tidied(folder: Path, is_running: Callable[[Path], object]) -> Path:

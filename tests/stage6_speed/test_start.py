@@ -11,6 +11,7 @@ import pytest
 
 from fileserver import client, config
 from fileserver.client import Address, Client
+from fileserver.local_cluster import registry
 from tests.support.standalone import standalone_server
 
 COUNTING = """
@@ -69,7 +70,10 @@ def check(code: str, arguments: list[str], environment: dict[str, str], modules_
         ("list", 115),
     ],
 )
-def test_an_everyday_command_loads_little(server: Address, line: str, modules_max: int) -> None:
+def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, monkeypatch):
+    # A cluster that was started on this machine has to be checked, which loads the most.
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    registry.remember(tmp_path, [server], [tmp_path / "pid"])
     check(FS, ["fs", *line.split()], {"QUINTET_SERVERS": str(server)}, modules_max)
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from fileserver.platforms import inspection
+from fileserver.host.process.pid_holder import holder
 from raftnode.storage.errors import FULL_ERRORS
 
 
@@ -86,22 +86,6 @@ def version(path: Path) -> tuple[int, int] | None:
     return (status.st_ino, status.st_mtime_ns) if status.st_size else None
 
 
-def holder(path: Path, *, is_thorough: bool = False) -> int | None:
-    """Return the id of the process that holds the file; None if there is none, or it hasn't written its id.
-
-    On Linux this never locks the file. Elsewhere it tests the lock, but only if a process with that id runs. A
-    starting server takes the lock a moment before it erases the old id, which only a thorough check notices there.
-
-    Raises:
-        OSError: the process belongs to another user.
-    """
-    with suppress(FileNotFoundError, ProcessLookupError):
-        text = path.read_text(encoding="ascii", errors="replace").strip()
-        if text.isdigit() and _has_open(int(text), path, is_thorough=is_thorough):
-            return int(text)
-    return None
-
-
 def signal_holder(path: Path, number: int) -> int | None:
     """Send a signal to the process that holds the file, and to no other.
 
@@ -116,14 +100,6 @@ def signal_holder(path: Path, number: int) -> int | None:
             os.kill(process_id, number)
             return process_id
     return None
-
-
-def _has_open(process_id: int, path: Path, *, is_thorough: bool) -> bool:
-    """Whether the process has the file open. An id left by a killed server may belong to another program by now."""
-    has_open = inspection.has_open(process_id, path, is_thorough=is_thorough)
-    if has_open is None:
-        return is_held(path)
-    return has_open
 
 
 def _open_and_lock(path: Path) -> int:
@@ -145,8 +121,8 @@ def _lock(descriptor: int, path: Path, how: int) -> None:
     try:
         fcntl.flock(descriptor, how | fcntl.LOCK_NB)
     except BlockingIOError:
-        holder = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
-        raise AlreadyRunning(int(holder) if holder.isdigit() else None, path) from None
+        text = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
+        raise AlreadyRunning(int(text) if text.isdigit() else None, path) from None
 
 
 def _is_the_file(descriptor: int, path: Path) -> bool:
