@@ -9,6 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from raftnode.attachments import NEEDS_ATTACHMENTS
 from raftnode.network.proposals import OPENS_SESSION, Proposals, Propose
+from raftnode.pacing import NEVER_US
 from raftnode.sessions import entries
 from raftnode.sessions.entries import EntryKind
 from raftnode.sessions.log_appender import ROUND_BYTES_ENOUGH
@@ -621,3 +622,13 @@ def test_nothing_is_due_while_proposals_are_paused() -> None:
     assert server.deadline_us() is not None
     server.proposer.is_paused = True
     assert server.deadline_us() is None
+
+
+def test_a_rested_leader_needs_no_timer_while_nothing_waits_behind_its_round():
+    leader = Server(1)
+    leader.pacer.rested_at_us = 0
+    leader.follow(1)
+    leader.submit(b"a")
+    leader.propose()
+    assert leader.raft.commit_index < leader.raft.log.last_index
+    assert leader.appender.deadline_us(lambda: 0) == NEVER_US
