@@ -20,6 +20,7 @@ from fileserver.client.sync import revert
 from tests.support.mounts import Mounted, require_mounts
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
+from tests.support.version_6 import servers_at_version_6
 
 pytestmark = pytest.mark.full
 GUIDE = (Path(__file__).parents[3] / "docs" / "expiry.md").read_text()
@@ -106,10 +107,9 @@ def latest():
 
 
 @pytest.fixture(scope="module")
-def released():
+def version_6():
     with ExitStack() as stack:
-        with pytest.MonkeyPatch.context() as patch:
-            patch.delenv("QUINTET_UNRELEASED")
+        with servers_at_version_6():
             parts = stack.enter_context(connected())
         yield parts
 
@@ -119,7 +119,7 @@ def scene(request, tmp_path):
     return Scene(*request.getfixturevalue(getattr(request, "param", "latest")), tmp_path)
 
 
-in_both_versions = pytest.mark.parametrize("scene", ["latest", "released"], indirect=True)
+in_both_versions = pytest.mark.parametrize("scene", ["latest", "version_6"], indirect=True)
 
 
 def copy_earlier_version(it):
@@ -285,7 +285,7 @@ def test_a_revert_from_the_history(scene, way, caplog):
     assert_told_of_permanence(scene.do(way), caplog)
 
 
-@pytest.mark.parametrize("scene", ["released"], indirect=True)
+@pytest.mark.parametrize("scene", ["version_6"], indirect=True)
 @pytest.mark.parametrize("way", FILE_REVERTS + FOLDER_REVERTS)
 def test_a_deleted_file_never_becomes_permanent_silently(scene, way, caplog):
     scene.client.delete(scene.a)

@@ -21,6 +21,7 @@ from fileserver.client import (
     VersionError,
 )
 from tests.support.scripted_server import Script, in_thread, scripted
+from tests.support.version_6 import servers_at_version_6
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -184,9 +185,8 @@ def test_an_update_that_always_loses_gives_up(client, servers):
     assert client.read("a").content == b"inner"
 
 
-@pytest.mark.usefixtures("released_only")
-def test_an_update_is_one_write_in_the_released_cluster_version():
-    with testing.cluster() as cluster, Client(cluster.servers) as client:
+def test_an_update_is_one_write_at_cluster_version_6():
+    with servers_at_version_6(), testing.cluster() as cluster, Client(cluster.servers) as client:
         for old, new in (b"", b"1"), (b"9", b"10"), (b"-1", b"0"):
             client.write("a", old, attributes={"colour": "red", "mtime": "1"})
             with client.watch("a") as changes:

@@ -1,8 +1,9 @@
-"""What the web page does to deadlines and locks, with the open cluster version and with the released one."""
+"""What the web page does to deadlines and locks, at the latest cluster version and at version 6."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack, nullcontext
 
 import pytest
 from playwright.sync_api import Browser, Locator, Page, Route, expect
@@ -11,21 +12,20 @@ from fileserver import testing
 from fileserver.client import Client
 from tests.support.browser import PATIENCE_SECONDS
 from tests.support.gateway import Web
+from tests.support.version_6 import servers_at_version_6
 
 
-@pytest.fixture(scope="module", params=["open", "released"])
-def is_released(request: pytest.FixtureRequest) -> bool:
-    return request.param == "released"
+@pytest.fixture(scope="module", params=["latest", "version 6"])
+def is_version_6(request: pytest.FixtureRequest) -> bool:
+    return request.param == "version 6"
 
 
 @pytest.fixture(scope="module")
-def server(is_released: bool) -> Iterator[testing.Cluster]:
-    with pytest.MonkeyPatch.context() as patch:
-        if is_released:
-            patch.delenv("QUINTET_UNRELEASED")
-        with testing.cluster() as cluster:
-            patch.undo()
-            yield cluster
+def server(is_version_6: bool) -> Iterator[testing.Cluster]:
+    with ExitStack() as stack:
+        with servers_at_version_6() if is_version_6 else nullcontext():
+            cluster = stack.enter_context(testing.cluster())
+        yield cluster
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def test_an_upload_respects_a_touch_during_its_question(page: Page, client: Clie
     assert ttl(web, "upload/a") > 4000
 
 
-def test_saving_preserves_the_deadline(page: Page, client: Client, web: Web, is_released: bool) -> None:
+def test_saving_preserves_the_deadline(page: Page, client: Client, web: Web, is_version_6: bool) -> None:
     def touch_first(route: Route) -> None:
         if route.request.method == "PUT":
             client.touch("edited", 5000)
@@ -92,7 +92,7 @@ def test_saving_preserves_the_deadline(page: Page, client: Client, web: Web, is_
     client.write("edited", "one", expires_in_seconds=100)
     page.goto("/#/file/edited?edit")
     page.get_by_label("Text").fill("two")
-    if is_released:  # The fallback can't notice a touch while its request is in flight.
+    if is_version_6:  # The fallback can't notice a touch while its request is in flight.
         client.touch("edited", 5000)
     else:
         page.route("**/files/edited", touch_first)

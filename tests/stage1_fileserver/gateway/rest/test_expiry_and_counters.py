@@ -8,6 +8,7 @@ import pytest
 
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from tests.support.gateway import Web, alone, web_next_to
+from tests.support.version_6 import servers_at_version_6
 
 pytestmark = pytest.mark.full
 
@@ -120,9 +121,8 @@ def test_a_rejected_increment_changes_nothing(web: Web, path: str, headers: dict
     assert web("GET", path).body == b"0"
 
 
-@pytest.mark.usefixtures("released_only")
 def test_an_older_cluster_names_the_version_that_is_needed() -> None:
-    with alone() as port, web_next_to(port) as web:
+    with servers_at_version_6(), alone() as port, web_next_to(port) as web:
         for answer in (
             web("PUT", "/files/a", b"1", Expires_In="keep"),
             web("PUT", "/files/a", bytes(100_000), Expires_In="keep"),
