@@ -96,7 +96,7 @@ CONDITIONS = (
         "updaters=4 keepers=1 clients=1",
         ("deadlines: ", "updaters", "Counter", "counter", "COUNTER", "file_state: "),
     ),
-    Conditions(20, "updaters=4 keepers=1 clients=1 released-only=yes", ("last_before_version_7",)),
+    Conditions(20, "updaters=4 keepers=1 clients=1 old-servers=1", ("last_before_version_7",)),
     Conditions(20, "services=3 clients=1", ("services",)),
 )
 EXCUSED = (
