@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import trio
 
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION
 from tests.support.aged_cluster import AgedCluster
 from tests.support.client_kinds import KINDS
 from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster
@@ -136,6 +136,12 @@ def release_0_6(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_7(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.7.0, which has cluster version 6."""
     return _checkout_of(RELEASES["0.7.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def latest_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with the release whose cluster version this build uses by default."""
+    return _checkout_of(RELEASES[FIRST_RELEASES[RELEASED_VERSION]], tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

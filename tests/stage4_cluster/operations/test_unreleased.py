@@ -36,7 +36,8 @@ def test_a_temporary_cluster_follows_the_environment(monkeypatch, value, expecte
     assert "upgrade_unfinished" not in str(status)
 
 
-async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, release_0_7):
+@needs_open_version
+async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, latest_release):
     cluster = make_cluster(1, snapshot_log_bytes=300_000, **QUICK_ELECTIONS)
     folders = ("in-snapshot/", "in-log/")
     await cluster.start()
@@ -46,7 +47,7 @@ async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, rel
             client.write("filler", noise(2, 50_000))
         use_kept_versions(client, "in-log/")
         expected = [kept_versions_in(client, folder) for folder in folders]
-    for checkout in (release_0_7, ROOT):
+    for checkout in (latest_release, ROOT):
         await cluster.stop(1)
         cluster.checkout = checkout
         await cluster.start(1)
@@ -55,10 +56,11 @@ async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, rel
             client.append("filler", b"more")
 
 
+@needs_open_version
 @pytest.mark.parametrize(("variables", "expected"), [({}, RELEASED_VERSION), (OPT_IN, SUPPORTED_VERSION)])
-async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, release_0_7, variables, expected):
+async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, latest_release, variables, expected):
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
-    cluster.checkout = release_0_7
+    cluster.checkout = latest_release
     await cluster.start()
     cluster.checkout = ROOT
     cluster.variables = variables
