@@ -54,6 +54,7 @@ SPECIAL_CONTENTS = {
 """By the command's title."""
 OWNED = ("gid", "8"), ("mode", "0100600"), ("uid", "7")
 LOCKED = (("quintet-lock", "1"),)
+COUNTERS = b"7", b" -3\n", b"+007", b"%d" % (2**63 - 1), b"%d" % -(2**63), b"%d" % 2**63, b"1.5", b"", b"1".ljust(5000)
 FIELDS = {
     "exptime": (0, 0, 0, 2, 900),
     "attributes": (
@@ -71,6 +72,7 @@ FIELDS = {
     "former": (b"one", b"two"),
     "seconds": (60, 60, 3, 0),
     "amount": (b"+5", b"-50"),
+    "amount: int": (1, 1, -1, 0, -50, 2**63 - 1, -(2**63)),
     "state": (1, 1, 1, 2, 0),
     "age_us": (-1, 0, 3 * SECOND_US),
     "versions": (-1, 0, 2),
@@ -87,7 +89,7 @@ FIELDS = {
     "ranges": (b"\1" + bytes(11) + b"\2\0\0\0",),
     "sources": (bytes(32),),
 }
-"""The values of other fields follow from their types."""
+"""By name, or by name and type if commands differ. The values of other fields follow from their types."""
 VERSION_FIELDS = "version", "if_version", "identity", "id", "at", "first_version", "last_version", "twin_version"
 FREQUENT = "write", "append", "cas", "upload", "upload-begin", "upload-part", "lease", "incr", "check"
 
@@ -107,6 +109,12 @@ class Theme:
     """Replaces entries of `FIELDS`."""
 
 
+_COUNTING = Theme(("write", "incr", "incr", "touch", "cas", "delete"), fields={"content": COUNTERS})
+_REVERTING_EXPIRING_FILES = Theme(
+    ("write", "delete", "revert", "revert-all", "copy", "delete-version"),
+    has_rule=True,
+    fields={"name": (b"a", b"b"), "exptime": (0, 1, 2, 900), "attributes": (*[()] * 5, LOCKED)},
+)
 THEMES = (
     Theme(("write", "delete", "revert-all"), has_rule=True, fields={"attributes": ((), LOCKED), "exptime": (0, 900)}),
     Theme(("write",), fields={"attributes": ((), OWNED)}),
@@ -124,6 +132,15 @@ THEMES = (
     Theme(("write", "lease", "lock", "lock", "revert-all"), has_rule=True, fields={"name": (b"a", b"a-wal")}),
     Theme(("set user", "remove user", "replace secret", "revoke secrets")),
     Theme(("write", "upload-begin", "upload-part", "upload-copy", "upload-complete")),
+    *[_COUNTING] * 2,
+    *[_REVERTING_EXPIRING_FILES] * 3,
+    attrs.evolve(_REVERTING_EXPIRING_FILES, is_upgraded=True),
+    Theme(
+        ("write", "delete", "delete", "revert", "delete-version"),
+        has_rule=True,
+        fields={"name": (b"a",), "exptime": (900,), "attributes": ((), LOCKED)},
+    ),
+    Theme(("write", "revert-all"), step_seconds=2, has_rule=True, fields={"exptime": (0, 1, 3), "attributes": ((),)}),
 )
 
 
@@ -239,10 +256,12 @@ class Declared:
             return SPECIAL_CONTENTS.get(title, CONTENTS)
         if field.name in VERSION_FIELDS:
             file = self.store.lookup(name)
-            current = (getattr(file, "identity", 0) if field.name == "identity" else file.version) if file else 0
+            absent = self.store.version if title == "delete-version" else 0  # The last change may be its tombstone.
+            current = (getattr(file, "identity", 0) if field.name == "identity" else file.version) if file else absent
             special = (-1, -1, 0) if field.name == "if_version" or title in ("purge", "tag", "unseal") else ()
             return current, current, max(self.store.version - self.random.randrange(12), 0), *special
-        return FIELDS.get(field.name) or {"int": (0, 1, 2), "bool": (False, True), "bytes": (b"word",)}[field.type]
+        listed = FIELDS.get(f"{field.name}: {field.type}") or FIELDS.get(field.name)
+        return listed or {"int": (0, 1, 2), "bool": (False, True), "bytes": (b"word",)}[field.type]
 
 
 class Numbered:
