@@ -22,7 +22,7 @@ import attrs
 import click
 
 PUBLIC_MODULES = ("fileserver.client", "fileserver.config", "fileserver.testing", "raftnode.messenger")
-HANDED_OUT = ("Lock", "Watch", "Transaction", "Mirror", "Election")
+HANDED_OUT = ("Lock", "Watch", "Transaction", "Mirror", "Election", "Announcement")
 """Programs get these from a client, so their constructors aren't public."""
 
 
