@@ -17,6 +17,7 @@ const KEYS = [
   ["E", "Edit the open file"],
   ["Delete", "Delete what is selected"],
   ["Ctrl S", "Save and keep editing"],
+  ["Tab", "Indent in the editor; with Shift, unindent"],
   ["Esc", "Stop editing or selecting, or close the file"],
   ["?", "Show this list"],
 ];

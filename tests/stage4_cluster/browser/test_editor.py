@@ -205,3 +205,32 @@ def test_searching_with_wildcards(page: Page, client: Client) -> None:
     }.items():
         page.get_by_role("searchbox").fill(pattern)
         expect(page.get_by_role("grid").get_by_role("link")).to_have_text(names)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "indent"),
+    [("Makefile", "all:\n", "\t"), ("tab.yml", "all:\n", "  "), ("tab.py", "if a:\n    b\n", "    ")],
+)
+def test_tab_indents_like_the_file(page: Page, client: Client, name: str, text: str, indent: str) -> None:
+    client.write(name, text)
+    field = edit(page, name)
+    page.keyboard.press("Control+End")
+    page.keyboard.press("Tab")
+    expect(field).to_be_focused()
+    page.keyboard.type("one two\n")
+    save(page)
+    assert client.read(name).text == f"{text}{indent}one two\n"
+
+
+def test_tab_shifts_the_selected_lines(page: Page, client: Client) -> None:
+    client.write("shifted", "a\n\n  b\nc\n")
+    field = edit(page, "shifted")
+    field.evaluate("field => field.setSelectionRange(0, 7)")
+    page.keyboard.press("Tab")
+    expect(field).to_have_value("  a\n\n    b\nc\n")
+    page.keyboard.press("Control+z")
+    expect(field).to_have_value("a\n\n  b\nc\n")
+    page.keyboard.press("Shift+Tab")
+    expect(field).to_have_value("a\n\nb\nc\n")
+    page.keyboard.press("Shift+Tab")
+    expect(field).not_to_be_focused()

@@ -35,24 +35,19 @@ export class Editor {
   #closesAfterSave = false;
   #hadConflicts = false;
   #closed = new AbortController();
-  #field = new NumberedField(() => this.#typed());
+  #field;
   #note = element("div", { role: "status" });
   #format = element("span", { class: "hint" });
   #leave = element("button", { onclick: () => this.#discard() }, "Done");
-  #writing = element(
+  #buttons = element(
     "div",
-    { class: "writing" },
-    this.#note,
-    this.#field.element,
-    element(
-      "div",
-      { class: "buttons" },
-      this.#format,
-      element("span", { class: "hint keys-hint" }, "Ctrl S saves without closing"),
-      this.#leave,
-      element("button", { class: "main", onclick: () => this.#save({ closes: true }) }, icon("check"), "Save"),
-    ),
+    { class: "buttons" },
+    this.#format,
+    element("span", { class: "hint keys-hint" }, "Ctrl S saves · Esc closes"),
+    this.#leave,
+    element("button", { class: "main", onclick: () => this.#save({ closes: true }) }, icon("check"), "Save"),
   );
+  #writing;
 
   /**
    * @param {() => void} listeners.onclose called when the user has finished editing
@@ -63,6 +58,8 @@ export class Editor {
     this.#path = path;
     this.#onclose = onclose;
     this.#onsave = onsave;
+    this.#field = new NumberedField(path, () => this.#typed());
+    this.#writing = element("div", { class: "writing" }, this.#note, this.#field.element, this.#buttons);
     const { signal } = this.#closed;
     // Reloading doesn't wait for the timer.
     addEventListener("pagehide", () => this.#keep(), { signal });

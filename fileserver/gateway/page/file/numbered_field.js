@@ -1,6 +1,7 @@
 /** A text field with line numbers. Lines don't wrap, so the scroll position alone determines the visible numbers. */
 
 import { element, setText } from "../parts/elements.js";
+import { indentOf, indented, unindented } from "./indentation.js";
 
 /** Return the number of the line that contains a position, counting from 1. */
 export function lineAt(text, position) {
@@ -9,7 +10,12 @@ export function lineAt(text, position) {
   return line;
 }
 
+function lineStart(text, position) {
+  return text.slice(0, position).lastIndexOf("\n") + 1;
+}
+
 export class NumberedField {
+  #path;
   #lines = 1;
   #numbers = element("div", {});
   #field = element("textarea", {
@@ -18,6 +24,7 @@ export class NumberedField {
     autocapitalize: "off",
     wrap: "off",
     oninput: () => this.#countLines(),
+    onkeydown: (event) => this.#tabKey(event),
     onscroll: () => this.#showNumbers(),
   });
   element = element(
@@ -27,7 +34,8 @@ export class NumberedField {
     this.#field,
   );
 
-  constructor(oninput) {
+  constructor(path, oninput) {
+    this.#path = path;
     this.#field.addEventListener("input", oninput);
     new ResizeObserver(() => this.#showNumbers()).observe(this.#field);
   }
@@ -60,6 +68,45 @@ export class NumberedField {
     this.focus();
     const top = (lineAt(this.value, position) - 1) * this.#lineHeight;
     this.#field.scrollTo(0, top - this.#field.clientHeight / 3);
+  }
+
+  /** Indent with Tab, and unindent with Shift+Tab. With nothing to unindent, Shift+Tab moves the focus as usual. */
+  #tabKey(event) {
+    if (event.key !== "Tab" || event.ctrlKey || event.metaKey || event.altKey || event.isComposing) return;
+    const { value, selectionStart, selectionEnd } = this.#field;
+    const indent = indentOf(this.#path, value);
+    const hasSeveralLines = value.slice(selectionStart, selectionEnd).includes("\n");
+    if (!event.shiftKey && !hasSeveralLines) {
+      event.preventDefault();
+      this.#replace(selectionStart, selectionEnd, indent);
+      return;
+    }
+    const { start, end } = this.#selectedLines();
+    const lines = value.slice(start, end);
+    const shifted = event.shiftKey ? unindented(lines, indent) : indented(lines, indent);
+    if (event.shiftKey && shifted === lines) return;
+    event.preventDefault();
+    this.#replace(start, end, shifted);
+    if (hasSeveralLines) {
+      this.#field.setSelectionRange(start, start + shifted.length);
+    } else {
+      const caret = Math.max(start, selectionEnd + shifted.length - lines.length);
+      this.#field.setSelectionRange(caret, caret);
+    }
+  }
+
+  /** Return the range of the lines that the selection touches, without the last line ending. */
+  #selectedLines() {
+    const { value, selectionStart, selectionEnd } = this.#field;
+    const lastSelected = Math.max(selectionStart, selectionEnd - 1);
+    const lineEnding = value.indexOf("\n", lastSelected);
+    return { start: lineStart(value, selectionStart), end: lineEnding < 0 ? value.length : lineEnding };
+  }
+
+  /** Replace a range as if the user had typed. Only `execCommand` preserves the browser's undo history. */
+  #replace(start, end, text) {
+    this.#field.setSelectionRange(start, end);
+    document.execCommand("insertText", false, text);
   }
 
   get #lineHeight() {
