@@ -67,6 +67,9 @@ function restart() {
 const frame = createFrame(page, { OverviewView, FilesView, ChangesView, AdminView });
 handleShortcuts(page);
 addEventListener("hashchange", route);
+addEventListener("beforeunload", (event) => {
+  if (settings.hasUnstoredDraft) event.preventDefault();
+});
 login.addEventListener("switch", restart);
 route();
 cluster.start();

@@ -234,3 +234,37 @@ def test_tab_shifts_the_selected_lines(page: Page, client: Client) -> None:
     expect(field).to_have_value("a\n\nb\nc\n")
     page.keyboard.press("Shift+Tab")
     expect(field).not_to_be_focused()
+
+
+def test_tabs_share_a_draft(browser: Browser, server: testing.Cluster, client: Client) -> None:
+    client.write("shared", "old")
+    with browser.new_context(base_url=server.url()) as context:
+        first = context.new_page()
+        second = context.new_page()
+        edit(second, "shared")
+        edit(first, "shared").fill("draft")
+        first.keyboard.press("Escape")
+        second.get_by_role("button", name="Done").click()  # This tab has no changes, and must not drop the draft.
+        expect(second.get_by_role("link", name="Continue")).to_be_visible()
+        field = edit(second, "shared")
+        expect(field).to_have_value("draft")
+        field.fill("finished")
+        save(second)
+        expect(first.get_by_label("Content", exact=True)).to_have_text("finished")
+        expect(edit(first, "shared")).to_have_value("finished")
+
+
+@pytest.mark.parametrize("closes_editor", [False, True])
+def test_leaving_needs_confirmation_if_the_draft_is_not_stored(
+    browser: Browser, server: testing.Cluster, closes_editor: bool
+) -> None:
+    with browser.new_page(base_url=server.url()) as page:
+        page.add_init_script("Storage.prototype.setItem = () => { throw new Error('The quota is exceeded.'); }")
+        edit(page, "unstored")
+        page.keyboard.type("draft")
+        if closes_editor:
+            page.keyboard.press("Escape")
+        with page.expect_event("dialog") as question:
+            page.evaluate("setTimeout(() => location.reload())")
+        assert question.value.type == "beforeunload"
+        question.value.dismiss()

@@ -34,6 +34,8 @@ export class Editor {
   #isSaveWanted = false;
   #closesAfterSave = false;
   #hadConflicts = false;
+  /** Whether this editor has loaded or stored the file's draft. Any other draft belongs to another tab. */
+  #ownsDraft = false;
   #closed = new AbortController();
   #field;
   #note = element("div", { role: "status" });
@@ -63,6 +65,7 @@ export class Editor {
     const { signal } = this.#closed;
     // Reloading doesn't wait for the timer.
     addEventListener("pagehide", () => this.#keep(), { signal });
+    addEventListener("beforeunload", (event) => this.#beforeUnload(event), { signal });
     addEventListener("keydown", (event) => this.#saveKey(event), { signal });
     const onkeydown = (event) => this.#escapeKey(event);
     this.element = element("div", { class: "editor", tabindex: "-1", onkeydown }, this.#writing);
@@ -86,6 +89,7 @@ export class Editor {
 
   async #begin(file) {
     const draft = this.#page.settings.draft(this.#path);
+    this.#ownsDraft = draft !== null;
     this.#edit(file);
     // The drafts of release 0.7.0 and earlier include the BOM.
     if (draft !== null) this.#field.value = draft.text.replace(/^\ufeff/, "");
@@ -154,8 +158,16 @@ export class Editor {
     clearTimeout(this.#timer);
     if (this.#version === undefined) return;
     const { settings } = this.#page;
-    if (this.#isChanged()) settings.keepDraft(this.#path, this.#field.value, this.#version);
-    else settings.dropDraft(this.#path);
+    const isChanged = this.#isChanged();
+    if (isChanged) settings.keepDraft(this.#path, this.#field.value, this.#version);
+    else if (this.#ownsDraft) settings.dropDraft(this.#path);
+    this.#ownsDraft = isChanged;
+  }
+
+  /** The page's own check has already run, and has missed anything that was typed since the last draft. */
+  #beforeUnload(event) {
+    this.#keep();
+    if (this.#page.settings.hasUnstoredDraft) event.preventDefault();
   }
 
   #warn(version) {
@@ -276,7 +288,7 @@ export class Editor {
     const version = this.#version;
     const wasChanged = this.#isChanged();
     this.#field.value = this.#base ?? "";
-    this.#page.settings.dropDraft(this.#path);
+    if (this.#ownsDraft) this.#page.settings.dropDraft(this.#path);
     this.#version = undefined;
     this.#onclose();
     if (!wasChanged) return;

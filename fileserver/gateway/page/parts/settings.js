@@ -7,6 +7,7 @@
 const NAME_BYTES_MAX = 64;
 
 export class Settings extends EventTarget {
+  /** Only what the storage has refused. The rest is read from there each time, since other tabs change it too. */
   #memory = new Map();
 
   /** The name under which changes are recorded; empty if the user hasn't given one. */
@@ -48,6 +49,11 @@ export class Settings extends EventTarget {
     return this.#set(`quintet.draft.${path}`, JSON.stringify({ text, version, atMs: Date.now() }));
   }
 
+  /** Whether closing the page would lose unsaved text, because the storage is full or disabled. */
+  get hasUnstoredDraft() {
+    return [...this.#memory].some(([key, value]) => key.startsWith("quintet.draft.") && value !== null);
+  }
+
   dropDraft(path) {
     this.#set(`quintet.draft.${path}`, null);
   }
@@ -70,12 +76,13 @@ export class Settings extends EventTarget {
   }
 
   #set(key, value) {
-    this.#memory.set(key, value);
     try {
       if (value === null) localStorage.removeItem(key);
       else localStorage.setItem(key, value);
+      this.#memory.delete(key);
       return true;
     } catch {
+      this.#memory.set(key, value);
       return false;
     }
   }
