@@ -268,3 +268,13 @@ def test_leaving_needs_confirmation_if_the_draft_is_not_stored(
             page.evaluate("setTimeout(() => location.reload())")
         assert question.value.type == "beforeunload"
         question.value.dismiss()
+
+
+def test_saving_an_expired_file_says_that_it_is_now_permanent(page: Page, client: Client) -> None:
+    client.write("session", "old", expires_in_seconds=1000)
+    edit(page, "session").fill("new")
+    client.touch("session", 1)
+    expect(page.get_by_role("article")).to_contain_text("This file has expired since you began.")
+    save(page)
+    expect(page.locator("#notices")).to_contain_text("It has no expiry.")
+    assert client.read("session").text == "new"

@@ -8,6 +8,7 @@ import { icon } from "../parts/icons.js";
 import { Conflict } from "../files/requests.js";
 import { conflictView } from "./conflict.js";
 import { UTF_8, decode, describeEncoding, encode } from "./encodings.js";
+import { notifyRestored } from "./expiry.js";
 import { ENDING_NAMES, endingsIn, normalized, restoreEndings } from "./line_endings.js";
 import { askAbout, findMistake, firstConflict } from "./mistakes.js";
 import { NumberedField } from "./numbered_field.js";
@@ -34,6 +35,8 @@ export class Editor {
   #isSaveWanted = false;
   #closesAfterSave = false;
   #hadConflicts = false;
+  /** Whether the file was deleted or expired, so that a save would bring it back. */
+  #isGone = false;
   /** Whether this editor has loaded or stored the file's draft. Any other draft belongs to another tab. */
   #ownsDraft = false;
   #closed = new AbortController();
@@ -131,6 +134,7 @@ export class Editor {
     this.#original = text;
     this.#base = text === null ? null : normalized(text);
     this.#version = version;
+    this.#isGone = false;
   }
 
   #jumpToConflict() {
@@ -173,18 +177,23 @@ export class Editor {
   #warn(version) {
     const change = this.#page.history.changes.find((each) => each.path === this.#path);
     const who = change?.client ?? "Somebody";
-    const what = version === null ? "deleted" : "changed";
+    let text = `${who} has changed this file since you began. `;
+    if (version === null) {
+      const what = change?.what === "expire" ? "This file has expired" : `${who} has deleted this file`;
+      text = `${what} since you began. Saving creates it again, with no expiry.`;
+      this.#version = null;
+      this.#isGone = true;
+    }
     fill(
       this.#note,
       element(
         "p",
         { class: "note warn" },
         icon("alert"),
-        `${who} has ${what} this file since you began. `,
+        text,
         version !== null && element("button", { onclick: () => this.#compare(version) }, "Compare"),
       ),
     );
-    if (version === null) this.#version = null;
   }
 
   /** Save the text. If a save is in progress, save again after it. */
@@ -224,12 +233,15 @@ export class Editor {
     try {
       const stored = restoreEndings(text, this.#original ?? "", this.#ending);
       const bytes = encode(stored, this.#encoding);
+      const wasGone = this.#isGone;
       const version = await this.#page.files.write(this.#path, bytes, this.#version);
       this.#setBase(stored, version);
       this.#hadConflicts = firstConflict(text) !== null;
       this.#keep();
       fill(this.#note);
-      notify(`Saved ${shownPath(this.#path)}`);
+      const notice = `Saved ${shownPath(this.#path)}`;
+      if (wasGone) notifyRestored(this.#page, this.#path, notice, false);
+      else notify(notice);
       this.#onsave(version, bytes);
       return true;
     } catch (error) {
