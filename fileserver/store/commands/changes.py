@@ -417,6 +417,8 @@ class Changes:
     def deadline_after_revert(self, name: Name, file: File) -> int:
         """Return the deadline for a version that comes back: the current file's, or else one from its tombstone."""
         current = self._lookup(name)
+        if current is None and self.reverts_keep_expiry:
+            current = self._state.table.get(name)  # If this transaction has removed it, there is no tombstone yet.
         if current is not None:
             return current.deadline_us
         return self.deadline_us(tombstones.recorded_ttl(self._removal_of(name, file)))

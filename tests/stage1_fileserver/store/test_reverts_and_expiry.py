@@ -8,7 +8,17 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import LOCK_MARK
-from tests.stage1_fileserver.store.store_commands import SECOND_US, delete, new_store, propose, restored, run, write
+from tests.stage1_fileserver.store.store_commands import (
+    SECOND_US,
+    delete,
+    new_store,
+    propose,
+    rename,
+    restored,
+    run,
+    together,
+    write,
+)
 
 pytestmark = pytest.mark.covered
 NAME = b"d/token"
@@ -41,6 +51,18 @@ def test_a_file_deleted_in_its_last_microsecond_still_expires(command, cluster_v
     store = restored(store.snapshot(), cluster_version)
     run(store, propose(command), clock_us=100 * SECOND_US)
     assert store.table.get(NAME).deadline_us == deadline_seconds * SECOND_US
+
+
+@pytest.mark.parametrize(("cluster_version", "deadline_us"), [(6, 0), (7, 51 * SECOND_US + 7)])
+@pytest.mark.parametrize("command", [Revert(NAME, 1), CopyVersion(NAME, 1, NAME)])
+@pytest.mark.parametrize("removal", [delete(NAME), rename(NAME, b"d/aside")])
+def test_a_file_that_the_same_transaction_removes_keeps_its_deadline(removal, command, cluster_version, deadline_us):
+    store = store_with_token(cluster_version)
+    run(store, propose(Write(NAME, b"new", 50)), clock_us=SECOND_US + 7)
+    run(store, together(removal, propose(command)), clock_us=3 * SECOND_US)
+    file = store.table.get(NAME)
+    assert file.content == b"old"
+    assert file.deadline_us == deadline_us
 
 
 @pytest.mark.parametrize(("cluster_version", "count"), [(6, 1), (7, 0)])

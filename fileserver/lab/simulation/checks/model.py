@@ -920,6 +920,8 @@ class FilesModel:
 
     def _reverted_deadline(self, name: bytes, file: FileState) -> int:
         current = self.past[name][-1]
+        if not current.version and name in self._undo and self.cluster_version >= VERSION_7:
+            _, current = self._undo[name]  # The file as it was before this transaction.
         if current.version:
             return current.deadline_us
         return self._deadline(self._ttls.get(self._removal_of(name, file), 0))
