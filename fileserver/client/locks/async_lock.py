@@ -41,23 +41,6 @@ class _Ending(Enum):
     """A task of another event loop. It has released the lock itself, so the background task must not."""
 
 
-class _Block:
-    """The body of an ``async with`` statement: where it runs, and when it is cancelled."""
-
-    def __init__(self, driver: Driver) -> None:
-        import anyio  # noqa: PLC0415 - blocking programs needn't wait for this
-
-        self.cancel_scope: Final = anyio.CancelScope()
-        self.cancellation: Final = anyio.get_cancelled_exc_class()
-        self.task_id: Final = _task_id()
-        self.home = driver.home()
-        self._loop_time: Final = anyio.current_time
-
-    def cancel_in(self, seconds: float) -> None:
-        """Let the event loop cancel the block after this time."""
-        self.cancel_scope.deadline = self._loop_time() + seconds
-
-
 class _LockScope:
     """One ``async with`` statement, from waiting to releasing.
 
@@ -67,7 +50,9 @@ class _LockScope:
     """
 
     def __init__(self, driver: Driver, contender: Contender) -> None:
-        self.block: Final = _Block(driver)
+        from fileserver.client.locks.async_block import new_block  # noqa: PLC0415 - blocking programs needn't wait
+
+        self.block: Final = new_block(driver)
         self._driver: Final = driver
         self._contender: Final = contender
         self._ending = _Ending.BLOCK
@@ -118,11 +103,11 @@ class _LockScope:
 
     def interrupt(self) -> None:
         """End the wait or cancel the block, because the client is being closed."""
-        if not self._is_wanted or self.block.cancel_scope.cancel_called:
+        if not self._is_wanted or self.block.is_cancelled:
             return
         self._ending = _Ending.CLOSING_CLIENT
         if self._is_decided.is_set() and self.block.task_id != _task_id():
-            self.block.cancel_scope.cancel()
+            self.block.cancel()
         else:  # The closing task isn't cancelled: it may never leave the block, and would stay cancelled for good.
             self._stop()
 
@@ -162,7 +147,7 @@ class _LockScope:
         self._holding.stop()
         # A renewal may succeed just after the deadline has cancelled the block. The lock must still count as lost, or
         # the ``async with`` statement would end without an error although its body was cut short.
-        if self.block.cancel_scope.cancel_called and self._ending is not _Ending.CLOSING_CLIENT:
+        if self.block.is_cancelled and self._ending is not _Ending.CLOSING_CLIENT:
             self._holding.lose()
         try:
             if self._ending is not _Ending.OTHER_LOOP:
@@ -195,7 +180,7 @@ class _LockScope:
             if self._ending is _Ending.OTHER_LOOP:
                 self.block.cancel_in(math.inf)
             elif self._holding is not None and not self._is_stopped.is_set():  # Nothing renews the lock any more.
-                self.block.cancel_scope.cancel()
+                self.block.cancel()
             self._is_decided.set()
             self._has_ended.set()
 
@@ -269,7 +254,7 @@ class AsyncLock(NeedsBlock):
         record_owner(current_task(), holding)
         held = AsyncHeldLock(holding, scope)
         self._blocks.add(_task_id(), held)
-        scope.block.cancel_scope.__enter__()
+        scope.block.enter()
         return held
 
     async def __aexit__(
@@ -282,7 +267,7 @@ class AsyncLock(NeedsBlock):
             # Only the task that entered a cancel scope can leave it. Releasing the lock makes the scope harmless.
             is_swallowed = False
             if is_same_task and scope.is_at_home:
-                is_swallowed = scope.block.cancel_scope.__exit__(kind, error, trace)
+                is_swallowed = scope.block.leave(kind, error, trace)
             has_failed = error is not None and not is_swallowed
         finally:
             if has_failed:  # LockLostError must not hide the block's own exception.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -261,3 +262,59 @@ def test_closing_an_async_client_ends_its_leader_and_its_candidate(client, serve
 
     anyio.run(main, backend=backend)
     assert not client.list()
+
+
+async def survive_a_failed_task_group():
+    """Before Python 3.13, this leaves `Task.cancelling` raised."""
+
+    async def fail():
+        await asyncio.sleep(0)
+        raise ValueError
+
+    with suppress(ExceptionGroup):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(fail())
+
+
+def test_a_campaign_survives_a_lost_term_after_a_task_group_has_failed(client, servers):
+    ours = AsyncClient(servers)
+
+    async def lead(_term):
+        if await ours.increment("terms") == 1:
+            await survive_a_failed_task_group()
+            await ours.delete("x")
+            await anyio.sleep_forever()
+        return "second term"
+
+    async def main():
+        async with ours:
+            return await ours.campaign("x", "me", lead, lease_seconds=2)
+
+    assert asyncio.run(main()) == "second term"
+
+
+@pytest.mark.parametrize("is_lost_first", [False, True])
+@pytest.mark.parametrize("message", [None, "shutting down"])
+def test_a_lost_lock_does_not_hide_the_cancellation_of_its_task(client, servers, is_lost_first, message):
+    async def hold(ours):
+        async with ours.lock("x", lease_seconds=2):
+            await survive_a_failed_task_group()
+            await ours.delete("x")
+            if is_lost_first:
+                try:
+                    await anyio.sleep_forever()
+                finally:
+                    asyncio.current_task().cancel(message)
+            try:
+                asyncio.current_task().cancel(message)
+                await anyio.sleep_forever()
+            finally:
+                await anyio.sleep_forever()
+
+    async def main():
+        async with AsyncClient(servers) as ours:
+            task = asyncio.create_task(hold(ours))
+            await asyncio.wait([task])
+            assert task.cancelled()
+
+    asyncio.run(main())
