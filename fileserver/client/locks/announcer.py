@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from enum import Enum, auto
 from typing import Final
 
 from fileserver.client.core.call import Call
@@ -36,6 +37,14 @@ _ATTEMPTS: Final = 3
 _RETRY_SECONDS: Final = 0.2
 
 
+class _Withdrawal(Enum):
+    """How far the deletion of the file has come."""
+
+    NOT_BEGUN = auto()
+    RUNNING = auto()
+    ENDED = auto()
+
+
 class Announcer:
     """One announcement, from `start` to `stop`."""
 
@@ -57,6 +66,7 @@ class Announcer:
         self._problem = ""
         self._task: Task | None = None
         self._is_stopped = False
+        self._withdrawal = _Withdrawal.NOT_BEGUN
         self._woken: Final = self._driver.event()
         self._has_ended: Final = self._driver.event()
 
@@ -83,18 +93,17 @@ class Announcer:
         with self._driver.shield():
             if self._task is not None and self._home == self._driver.home():
                 await self._end_task(self._task)
-            self._set_version(0)
-            with suppress(ClientError):
-                file = await self._look_up()
-                if file is not None and self._owns(file):
-                    await self._send(Proposal((Delete(self._name, file.version),)))
+            if self._withdrawal is not _Withdrawal.ENDED:
+                await self._withdraw()
 
     async def _end_task(self, task: Task) -> None:
-        """Wait for the request in flight, which could otherwise recreate the file after its deletion."""
+        """Let the task delete the file, after the request in flight, which could otherwise recreate it.
+
+        No shield stops asyncio's own ``Task.cancel``. If that interrupts this wait, the task finishes by itself.
+        """
         self._woken.set()
-        try:
-            await self._has_ended.wait(REPLY_SECONDS)
-        finally:
+        await self._has_ended.wait(REPLY_SECONDS)
+        if self._withdrawal is _Withdrawal.NOT_BEGUN:
             task.cancel()
         await task.join()
 
@@ -104,8 +113,20 @@ class Announcer:
                 await self._woken.wait(self._renew_at - self._driver.lease_time())
                 if not self._is_stopped:
                     await self._refresh()
+            if self._withdrawal is _Withdrawal.NOT_BEGUN:
+                await self._withdraw()
         finally:
             self._has_ended.set()
+
+    async def _withdraw(self) -> None:
+        """Delete the file if it is still ours, or leave it to expire."""
+        self._withdrawal = _Withdrawal.RUNNING
+        self._set_version(0)
+        with suppress(ClientError):
+            file = await self._look_up()
+            if file is not None and self._owns(file):
+                await self._send(Proposal((Delete(self._name, file.version),)))
+        self._withdrawal = _Withdrawal.ENDED
 
     def _schedule_renewal(self) -> None:
         self._renew_at = self._driver.lease_time() + self._seconds / RENEWALS

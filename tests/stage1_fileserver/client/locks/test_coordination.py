@@ -318,3 +318,26 @@ def test_a_lost_lock_does_not_hide_the_cancellation_of_its_task(client, servers,
             assert task.cancelled()
 
     asyncio.run(main())
+
+
+def test_an_announcement_is_withdrawn_although_its_task_is_cancelled_again_and_again(client, servers):
+    """A lost lock does that to the tasks that its block awaits."""
+
+    async def serve(ours, has_begun):
+        async with ours.announce("a", "here", lease_seconds=600):
+            has_begun.set()
+            await anyio.sleep_forever()
+
+    async def main():
+        has_begun = asyncio.Event()
+        async with AsyncClient(servers) as ours, ours.mirror("a") as mirror:
+            task = asyncio.create_task(serve(ours, has_begun))
+            await has_begun.wait()
+            version = (await ours.stat("a")).version
+            while task.cancel():  # noqa: ASYNC110 - each turn of the loop cancels it again
+                await asyncio.sleep(0)
+            assert await mirror.wait_for_version(version + 1, 20)
+            assert "a" not in mirror
+            assert not ours.session.held_locks
+
+    asyncio.run(main())
