@@ -81,6 +81,10 @@ class Holding:
         """Let `keep` return."""
         if not self.origin.is_inherited:
             self._is_stopped.set()
+        self._unprotect()
+
+    def _unprotect(self) -> None:
+        """Let this client write to the lock's name again."""
         held_locks = self._session.held_locks
         if held_locks.get(self.lock_file.name) == self.lock_file.version:
             held_locks.pop(self.lock_file.name, None)
@@ -93,6 +97,7 @@ class Holding:
 
     async def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""
+        self._unprotect()  # Nobody stops a lock that was granted after its waiter had given up.
         self.check()
         self._why_lost = "it has been released"
         try:

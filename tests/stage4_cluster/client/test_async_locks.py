@@ -127,6 +127,17 @@ def test_cancelling_at_any_point_leaves_nothing_behind(run, name):
     run(main)
 
 
+def test_a_lock_that_is_granted_after_the_cancellation_is_forgotten(run, name):
+    async def main(client):
+        for number in range(60):
+            with anyio.move_on_after(number**2 * 0.00001):
+                async with client.lock(f"{name}/{number}", lease_seconds=LONG):
+                    pass
+        assert not client.session.held_locks
+
+    run(main)
+
+
 def test_the_cancellations_of_asyncio(cluster, name):
     async def main():
         async with AsyncClient(cluster.servers) as client:
