@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -177,9 +179,20 @@ def cluster(nodes: int = 1, *, tls: bool | Mapping[str, Any] = False, **settings
             _prepare(directory, config), directory, env=_environment(directory), process_group=process_group
         )
         running = Cluster(processes)
-        stack.callback(running.kill)
+        _at_end(stack, running.kill)
         running.restart()
         yield running
+
+
+def _at_end(stack: ExitStack, clean_up: Callable[[], object]) -> None:
+    """Register a cleanup for this process only. A forked child that calls ``sys.exit`` unwinds the stack too."""
+    owner = os.getpid()
+
+    def clean_up_in_owner() -> None:
+        if os.getpid() == owner:
+            clean_up()
+
+    stack.callback(clean_up_in_owner)
 
 
 def _parse(document: Mapping[str, Any]) -> ClusterConfig:
@@ -192,12 +205,14 @@ def _parse(document: Mapping[str, Any]) -> ClusterConfig:
 @contextmanager
 def _watched_directory() -> Iterator[tuple[Path, int]]:
     """Make a temporary directory, and a process group. A watchdog removes both if this process dies."""
-    with ExitStack() as stack, tempfile.TemporaryDirectory(prefix="quintet-test-") as name:
+    with ExitStack() as stack:
+        name = tempfile.mkdtemp(prefix="quintet-test-")
+        _at_end(stack, partial(shutil.rmtree, name, ignore_errors=True))
         command = [sys.executable, "-I", "-S", str(_WATCHDOG), str(os.getpid()), name]
         nowhere = subprocess.DEVNULL
         process = subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere, process_group=0)
-        stack.callback(process.wait)
-        stack.callback(process.kill)
+        _at_end(stack, process.wait)
+        _at_end(stack, process.kill)
         yield Path(name), process.pid
 
 

@@ -30,6 +30,17 @@ with fileserver.testing.cluster() as cluster:
     input()
 """
 
+FORKING = """
+import fileserver.testing, os, sys
+with fileserver.testing.cluster() as cluster:
+    child = os.fork()
+    if not child:
+        sys.exit()
+    os.waitpid(child, 0)
+    cluster.restart()
+    print(cluster.directory)
+"""
+
 
 def processes_of(directory):
     """Return the servers, gateways and watchdog of a cluster: they all name its directory somewhere."""
@@ -140,6 +151,12 @@ def test_nothing_is_left_if_the_test_process_is_killed():
         assert len(processes_of(directory)) >= 3
         os.killpg(process.pid, signal.SIGKILL)
         await_removal(directory)
+
+
+@pytest.mark.linux("/proc")
+def test_a_forked_child_that_exits_leaves_the_cluster_to_its_parent():
+    output = subprocess.check_output([sys.executable, "-c", FORKING], text=True)
+    await_removal(Path(output.strip()))
 
 
 @pytest.mark.linux("/proc")
