@@ -2,6 +2,7 @@
 
 import { ask } from "./parts/dialogs.js";
 import { element } from "./parts/elements.js";
+import { keyName } from "./parts/keys.js";
 
 const KEYS = [
   ["/", "Search the files"],
@@ -28,11 +29,11 @@ export function handleShortcuts({ settings }) {
     if (isTyping || event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.key.length === 1 && !settings.hasLetterKeys) return;
     // Letters that were meant for the editor must not move the file, even if the field has lost the focus.
-    if (/^[a-z]$/i.test(event.key) && document.querySelector(".editor") !== null) return;
+    if (/^[a-z]$/i.test(keyName(event)) && document.querySelector(".editor") !== null) return;
     if (event.key === "?") showKeys(settings);
     else if (event.key === "/") focusSearch();
     else {
-      const targets = document.querySelectorAll(`[data-key="${CSS.escape(event.key.toLowerCase())}"]:not([disabled])`);
+      const targets = document.querySelectorAll(`[data-key="${CSS.escape(keyName(event))}"]:not([disabled])`);
       const target = [...targets].find((each) => each.closest("[hidden]") === null);
       if (target === undefined) return;
       target.click();

@@ -278,3 +278,19 @@ def test_saving_an_expired_file_says_that_it_is_now_permanent(page: Page, client
     save(page)
     expect(page.locator("#notices")).to_contain_text("It has no expiry.")
     assert client.read("session").text == "new"
+
+
+def test_shortcuts_work_with_a_russian_layout(page: Page, client: Client) -> None:
+    client.write("layout/a", "old")
+    field = edit(page, "layout/a")
+    field.fill("new")
+    field.dispatch_event("keydown", {"key": "\N{CYRILLIC SMALL LETTER YERU}", "code": "KeyS", "ctrlKey": True})
+    expect_saved(page)
+    assert client.read("layout/a").text == "new"
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("link", name="Edit")).to_be_visible()
+    page.get_by_role("article").dispatch_event("keydown", {"key": "\N{CYRILLIC SMALL LETTER U}", "code": "KeyE"})
+    expect(field).to_be_focused()
+    grid = page.get_by_role("grid")
+    grid.dispatch_event("keydown", {"key": "\N{CYRILLIC SMALL LETTER EF}", "code": "KeyA", "ctrlKey": True})
+    expect(grid.get_by_role("checkbox").last).to_be_checked()

@@ -5,6 +5,7 @@ import { attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { shownPath } from "../files/paths.js";
 import { icon } from "../parts/icons.js";
+import { keyName } from "../parts/keys.js";
 import { Conflict } from "../files/requests.js";
 import { conflictView } from "./conflict.js";
 import { UTF_8, decode, describeEncoding, encode } from "./encodings.js";
@@ -314,7 +315,7 @@ export class Editor {
   /** Handle Ctrl+S wherever the focus is, or the browser would offer to save the web page. */
   #saveKey(event) {
     const withControl = (event.ctrlKey || event.metaKey) && !event.altKey;
-    if (!withControl || event.key.toLowerCase() !== "s") return;
+    if (!withControl || keyName(event) !== "s") return;
     event.preventDefault();
     const isAsking = !this.#writing.isConnected || document.querySelector("dialog[open]") !== null;
     if (isAsking || event.repeat) return;

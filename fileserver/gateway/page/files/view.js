@@ -5,6 +5,7 @@ import { FilePanel } from "../file/panel.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { count, plural, size } from "../parts/format.js";
 import { icon, iconButton } from "../parts/icons.js";
+import { keyName } from "../parts/keys.js";
 import { LongList } from "../parts/long_list.js";
 import { createFile, createFolder, deleteFile } from "./actions.js";
 import { deleteEntries, restoreDeleted } from "./bulk.js";
@@ -231,10 +232,10 @@ export class FilesView {
   #key(entry, event) {
     const withControl = event.ctrlKey || event.metaKey;
     const isLetter = event.key.length === 1 && !withControl && !event.altKey && this.#page.settings.hasLetterKeys;
-    const action = { F2: "rename", Delete: "remove", m: isLetter && "move" }[event.key];
+    const action = { f2: "rename", delete: "remove", m: isLetter && "move" }[keyName(event)];
     if (event.key === "Backspace" && this.#folder !== "" && !this.#isSearching()) {
       location.hash = folderAddress(parentOf(this.#folder));
-    } else if (event.key === "a" && withControl) this.#selection.setAll(true);
+    } else if (keyName(event) === "a" && withControl) this.#selection.setAll(true);
     else if (entry === undefined) return;
     else if (event.key === " ") this.#selection.set(entry, !this.#selection.has(entry), event.shiftKey);
     else if (action) this.#act(action, entry);
