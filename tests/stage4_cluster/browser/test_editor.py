@@ -294,3 +294,17 @@ def test_shortcuts_work_with_a_russian_layout(page: Page, client: Client) -> Non
     grid = page.get_by_role("grid")
     grid.dispatch_event("keydown", {"key": "\N{CYRILLIC SMALL LETTER EF}", "code": "KeyA", "ctrlKey": True})
     expect(grid.get_by_role("checkbox").last).to_be_checked()
+
+
+@pytest.mark.parametrize(("mistake", "offset"), [("True", 0), ("'on'", 0), ("[1, 2,]", 6)])
+def test_going_to_a_json_error_shows_it(page: Page, client: Client, mistake: str, offset: int) -> None:
+    name = f"located-{len(mistake)}{mistake[1]}"
+    start = '{\n"padding": "' + "x" * 1000 + '", "flag": '
+    client.write(name, start + "true\n}")
+    field = edit(page, name)
+    field.fill(start + mistake + "\n}")
+    page.keyboard.press("Control+s")
+    page.get_by_role("button", name="Go to line 2").click()
+    expect(field).to_have_js_property("selectionStart", len(start) + offset)
+    hidden_pixels = field.evaluate("field => field.scrollWidth - field.clientWidth - field.scrollLeft")
+    assert hidden_pixels < 50

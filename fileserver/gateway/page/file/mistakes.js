@@ -6,8 +6,10 @@ import { lineAt } from "./numbered_field.js";
 
 const OUTER_MARKER = /^(<{7}|>{7})( |$)/m;
 const SEPARATOR = /^={7}$/gm;
+/** Chromium quotes the text around an unexpected token. */
+const QUOTED_CONTEXT = /, (\.{3})?".* is not valid JSON$/s;
 
-/** @typedef {{title: string, detail: string, position: number|null}} Mistake */
+/** @typedef {{title: string, detail: string, position: number}} Mistake */
 
 /** Return the position of the first conflict marker, or null. */
 export function firstConflict(text) {
@@ -30,18 +32,19 @@ export function findMistake(path, text, before, hadConflicts) {
   }
   const error = before !== null && isJson(path, before) ? jsonError(text) : null;
   if (error === null) return null;
-  const digits = /at position (\d+)/.exec(error)?.[1];
   return {
     title: "Save invalid JSON?",
     detail: `This file was valid JSON, but no longer parses: ${error}`,
-    position: digits === undefined ? null : Number(digits),
+    position: jsonErrorPosition(text, error),
   };
 }
 
 /** Return "save", "jump" or null. Cancel gets the focus, so a user who keeps typing can't agree by accident. */
 export function askAbout({ title, detail, position }, text) {
-  const buttons = [{ name: "save", text: "Save anyway", kind: "danger" }];
-  if (position !== null) buttons.unshift({ name: "jump", text: `Go to line ${lineAt(text, position)}` });
+  const buttons = [
+    { name: "jump", text: `Go to line ${lineAt(text, position)}` },
+    { name: "save", text: "Save anyway", kind: "danger" },
+  ];
   return ask({ title, content: [element("p", {}, detail)], buttons });
 }
 
@@ -62,6 +65,21 @@ function jsonError(text) {
     JSON.parse(text);
     return null;
   } catch (error) {
-    return error.message;
+    return error.message.replace(QUOTED_CONTEXT, "");
   }
+}
+
+/** Not all messages include a position, so search for the shortest prefix that fails in the same way. */
+function jsonErrorPosition(text, error) {
+  const digits = /at position (\d+)/.exec(error)?.[1];
+  if (digits !== undefined) return Number(digits);
+  if (error === jsonError("")) return text.length; // The text ends too early.
+  let tooShort = 0;
+  let longEnough = text.length;
+  while (longEnough - tooShort > 1) {
+    const middle = (tooShort + longEnough) >> 1;
+    if (jsonError(text.slice(0, middle)) === error) longEnough = middle;
+    else tooShort = middle;
+  }
+  return tooShort;
 }

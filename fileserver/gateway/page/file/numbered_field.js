@@ -62,12 +62,22 @@ export class NumberedField {
     this.#field.focus({ preventScroll: true });
   }
 
-  /** Move the caret, and scroll its line into the upper part of the field. */
+  /** Move the caret, and scroll it into the upper part of the field. */
   jumpTo(position) {
     this.#field.setSelectionRange(position, position);
     this.focus();
     const top = (lineAt(this.value, position) - 1) * this.#lineHeight;
-    this.#field.scrollTo(0, top - this.#field.clientHeight / 3);
+    const left = this.#widthOf(this.value.slice(lineStart(this.value, position), position));
+    const { clientWidth, clientHeight } = this.#field;
+    this.#field.scrollTo(left - (2 * clientWidth) / 3, top - clientHeight / 3);
+  }
+
+  /** Estimate the width of a part of a line in pixels. */
+  #widthOf(text) {
+    const { fontSize, fontFamily, tabSize } = getComputedStyle(this.#field);
+    const context = element("canvas").getContext("2d");
+    context.font = `${fontSize} ${fontFamily}`;
+    return context.measureText(text.replaceAll("\t", " ".repeat(Number(tabSize)))).width;
   }
 
   /** Indent with Tab, and unindent with Shift+Tab. With nothing to unindent, Shift+Tab moves the focus as usual. */
