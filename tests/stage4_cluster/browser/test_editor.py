@@ -308,3 +308,12 @@ def test_going_to_a_json_error_shows_it(page: Page, client: Client, mistake: str
     expect(field).to_have_js_property("selectionStart", len(start) + offset)
     hidden_pixels = field.evaluate("field => field.scrollWidth - field.clientWidth - field.scrollLeft")
     assert hidden_pixels < 50
+
+
+def test_saving_unchanged_text_creates_no_version(page: Page, client: Client) -> None:
+    edit(page, "habit")
+    save(page)  # A new file is created even if it is empty.
+    expect(page.locator("#notices")).to_contain_text("Saved habit")
+    version = client.read("habit").version
+    save(page)
+    assert client.read("habit").version == version

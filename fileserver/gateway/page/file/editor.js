@@ -209,14 +209,24 @@ export class Editor {
     let isSaved;
     do {
       this.#isSaveWanted = false;
-      const text = this.#field.value;
-      isSaved = (await this.#confirm(text)) && (await this.#write(text));
+      isSaved = await this.#saveOnce();
     } while (isSaved && this.#isSaveWanted && this.#isChanged());
     this.#isSaving = false;
     this.#showState();
     // The user may have kept typing during the request, or opened something else.
     const isFinished = isSaved && !this.#isChanged() && !this.#closed.signal.aborted;
     if (isFinished && this.#closesAfterSave) this.#onclose();
+  }
+
+  /** Return whether the text is now stored. */
+  async #saveOnce() {
+    // An identical version would wake every watcher, and push a real one out of the kept versions.
+    if (this.#version !== null && !this.#isChanged()) {
+      notify(`No changes to save in ${shownPath(this.#path)}`);
+      return true;
+    }
+    const text = this.#field.value;
+    return (await this.#confirm(text)) && (await this.#write(text));
   }
 
   /** Return whether to save a text. Ask first if it looks broken. */
