@@ -317,3 +317,17 @@ def test_saving_unchanged_text_creates_no_version(page: Page, client: Client) ->
     version = client.read("habit").version
     save(page)
     assert client.read("habit").version == version
+
+
+def test_a_draft_follows_a_rename_without_a_conflict(page: Page, client: Client) -> None:
+    client.write("before", "old")
+    edit(page, "before").fill("new")
+    page.get_by_role("article").get_by_role("button", name="Rename").click()
+    page.get_by_label("New name").fill("after")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("heading", name="after")).to_be_visible()
+    page.get_by_role("link", name="Continue").click()
+    expect(page.get_by_role("textbox", name="Text")).to_have_value("new")
+    expect(page.get_by_role("button", name="Compare")).to_have_count(0)
+    save(page)
+    assert client.read("after").text == "new"

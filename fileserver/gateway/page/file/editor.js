@@ -99,17 +99,27 @@ export class Editor {
     if (draft !== null) this.#field.value = draft.text.replace(/^\ufeff/, "");
     this.#showState();
     this.#jumpToConflict();
-    if (draft !== null && draft.version !== this.#version) await this.#resumeOutdated(draft.version);
+    if (draft !== null && draft.version !== this.#version) await this.#resumeOutdated(draft, file);
   }
 
   /** Continue a draft of an earlier version. Merging needs that version's text, if it is still kept. */
-  async #resumeOutdated(version) {
+  async #resumeOutdated({ version, oldPath = this.#path }, file) {
     const current = this.#version;
     this.#setBase(null, version);
     this.#warn(current);
     if (version === null) return;
-    const old = await this.#page.files.read(this.#path, { version }).catch(() => null);
-    if (old?.bytes && this.#base === null) this.#adopt(old.bytes, this.#version);
+    const old = await this.#page.files.read(oldPath, { version }).catch(() => null);
+    if (!old?.bytes || this.#base !== null) return;
+    if (this.#isGone) {
+      this.#adopt(old.bytes, null);
+      this.#isGone = true;
+    } else if (areEqual(old.bytes, file.bytes)) {
+      // Only the version has changed, as in a rename.
+      this.#adopt(file.bytes, file.version);
+      fill(this.#note);
+    } else {
+      this.#adopt(old.bytes, version);
+    }
   }
 
   /** Replace the field's text with that of a file. Null: there is no such file. */
@@ -339,4 +349,8 @@ export class Editor {
     this.#keep();
     this.#onclose();
   }
+}
+
+function areEqual(bytes, otherBytes) {
+  return bytes.length === otherBytes.length && bytes.every((byte, at) => byte === otherBytes[at]);
 }

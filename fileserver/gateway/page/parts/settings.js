@@ -58,11 +58,11 @@ export class Settings extends EventTarget {
     this.#set(`quintet.draft.${path}`, null);
   }
 
-  /** Let unsaved text follow a file that was renamed. */
+  /** Let unsaved text follow a file that was renamed. Its version can only be read under the draft's `oldPath`. */
   moveDraft(from, to) {
-    const stored = this.#get(`quintet.draft.${from}`);
-    if (stored === null) return;
-    this.#set(`quintet.draft.${to}`, stored);
+    const draft = this.draft(from);
+    if (draft === null) return;
+    this.#set(`quintet.draft.${to}`, JSON.stringify({ oldPath: from, ...draft }));
     this.dropDraft(from);
   }
 
