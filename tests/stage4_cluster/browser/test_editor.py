@@ -331,3 +331,23 @@ def test_a_draft_follows_a_rename_without_a_conflict(page: Page, client: Client)
     expect(page.get_by_role("button", name="Compare")).to_have_count(0)
     save(page)
     assert client.read("after").text == "new"
+
+
+def test_searching_with_shell_patterns(page: Page, client: Client) -> None:
+    for name in ("app.yml", "app.yaml", "log1", "logs", "my notes", "[id].js"):
+        client.write(f"shell/{name}", "")
+    page.goto("/#/files/")
+    for pattern, names in {
+        "shell/*.{yml,yaml}": ["app.yaml", "app.yml"],
+        "log[0-9]": ["log1"],
+        "log[!0-9]": ["logs"],
+        "log[9-0]": [],
+        "shell/**/app.yml": ["app.yml"],
+        "/shell/*.yaml": ["app.yaml"],
+        "/shell/log1": ["log1"],
+        "my no*": ["my notes"],
+        "shell/[id].*": ["[id].js"],
+    }.items():
+        page.get_by_role("searchbox").clear()
+        page.get_by_role("searchbox").press_sequentially(pattern)
+        expect(page.get_by_role("grid").get_by_role("link")).to_have_text([f"shell/{name}" for name in names])

@@ -5,13 +5,13 @@
  */
 
 import { naturalOrder } from "./paths.js";
+import { WILDCARD, matcherOf } from "./patterns.js";
 
 const AGAIN_MS = 1000;
 /** Before a list is loaded again it waits in proportion to its length, so that an open page is never a burden. */
 const [RELOAD_MS_MIN, RELOAD_MS_PER_ENTRY, RELOAD_MS_MAX] = [200, 1, 60_000];
 const CHECK_EXPIRY_MS = 2000;
 const CHECKED_AT_ONCE = 20;
-const WILDCARD = /[*?]/;
 
 export class Listing extends EventTarget {
   /** In natural order. See `Entry` in requests.js. */
@@ -186,15 +186,6 @@ export class Listing extends EventTarget {
 /** Return what identifies an entry while its other properties change. */
 export function keyOf({ path, isFolder }) {
   return `${isFolder ? "folder" : "file"} ${path}`;
-}
-
-/** Return a test for paths. A word may occur anywhere. A pattern must match from the start of a name to the end. */
-function matcherOf(word) {
-  if (!WILDCARD.test(word)) return (path) => path.includes(word);
-  const escaped = word.replace(/[\\^$.+()[\]{}|]/g, "\\$&");
-  const source = escaped.replaceAll("?", "[^/]").replace(/\*\*\/\*|\*+/g, ".*");
-  const pattern = new RegExp(`(^|/)${source}$`, "su");
-  return (path) => pattern.test(path) || path.includes(word);
 }
 
 /** Accents have two encodings, and keyboards produce only one of them. */
