@@ -177,12 +177,20 @@ class ClusterAccess:
         Signing in needs a majority, so a command that only wants the public status leaves it out.
         """
         options = self.client_options(signs_in=signs_in)
+        members_at_start = self._members_in_login()
         with explained_errors(), Client(**options._asdict()) as client:
             self._session = client.session
             try:
                 yield client
             finally:
-                self.remember_members(client.session)
+                # A long command may have adopted a newer login, whose members can be more recent than the session's.
+                if self._members_in_login() == members_at_start:
+                    self.remember_members(client.session)
+
+    def _members_in_login(self) -> tuple[Address, ...]:
+        if self.login is None:
+            return ()
+        return self.login.members
 
     def remember_members(self, session: Session) -> None:
         """Store the members that a session has learned in the login, if this command uses one."""
@@ -196,11 +204,13 @@ class ClusterAccess:
         uses_all_members = self.login is not None and self.servers == self.login.servers
         while uses_all_members and self.login is not None:
             await session.sleep(_STATUS_SECONDS)
+            # Store only what a server has just confirmed. After all servers have moved, the session still holds their
+            # old addresses, and would write them over the new login that leads to the cluster.
             with suppress(ClientError):  # Outages end, and the work itself reports them.
                 await session.call(GetStatus())
+                self.remember_members(session)
             self._reload_login()
-            self.remember_members(session)
-            for each in self.login.members:  # The session alone would wait until it has seen the members change.
+            for each in self.login.servers:  # The session alone would wait until it has seen the members change.
                 session.servers.learn_redirect(each)
 
     def client_options(self, *, signs_in: bool = True) -> ClientOptions:

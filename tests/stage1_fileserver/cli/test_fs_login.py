@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.client import Client
 from fileserver.config import Address
 from fileserver.local_cluster import login_file
@@ -171,3 +172,16 @@ def test_a_login_and_a_logout_outlast_a_power_cut(stored: Path, monkeypatch: pyt
     login_file.save(Login((Address("127.0.0.1", 1),), tls=TlsFiles()), "an authority")
     login_file.remove()
     assert flushed == [{".pem"}, {".pem", ".json"}, set()]
+
+
+def test_a_command_that_exits_keeps_the_members_of_a_newer_login(alone: Address, anna: Path) -> None:
+    """The servers move while the command runs, and its user logs in at their new addresses."""
+    cluster = ClusterAccess((), is_guess=True, timeout_seconds=60, tls=None, user=None, token_file=None)
+    cluster.apply_login()
+    moved = (Address("127.0.0.2", alone.port),)
+    with cluster.connected() as client:
+        client.session.servers.cluster_id = "1"
+        client.session.servers.members = frozenset([alone])
+        newer = login_file.load()._replace(named=moved, members=moved, cluster_id="1")
+        cluster.update_login(newer)
+    assert login_file.load() == newer

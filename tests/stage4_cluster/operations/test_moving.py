@@ -5,16 +5,19 @@ import shlex
 import signal
 import ssl
 import subprocess
+import sys
 from contextlib import closing
 from http.client import HTTPSConnection
 
 import pytest
 
 from fileserver.client import Client
+from fileserver.local_cluster import login_file
 from fileserver.model.join_tokens import JoinToken
 from tests.support.clusters import ROOT, eventually, noise
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site
+from tests.support.processes import Process
 from tests.support.programs import invoke
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
@@ -91,6 +94,39 @@ def test_a_cluster_of_init_and_join(tmp_path):
         assert fourth.prepare("join", site.invite(machines[2])).returncode == 0
         fourth.start()
         fourth.wait_for_voters(1, 2, 3, 4)
+
+
+@pytest.mark.linux("several loopback addresses")
+def test_a_running_job_adopts_the_login_that_replaces_its_old_addresses(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    with Site(tmp_path) as site:
+        first = site.found()
+        first.start()
+        first.wait_for_voters(1)
+        monkeypatch.setenv("QUINTET_TOKEN", site.admin_token)
+
+        def log_in():
+            assert invoke("fs", "login", first.address, "--user", "admin", "--ca", site.tls.ca).returncode == 0
+
+        def see_the_job_follow(newcomer, server_id):
+            """Add a member and remove it again. Only the job can store these changes."""
+            with monkeypatch.context() as elsewhere:
+                elsewhere.setenv("XDG_CONFIG_HOME", str(tmp_path / "elsewhere"))
+                assert newcomer.prepare("join", site.invite(first)).returncode == 0
+            until(lambda: {*map(str, login_file.load().members)} == {first.address, newcomer.address}, 60)
+            with monkeypatch.context() as elsewhere:
+                elsewhere.setenv("XDG_CONFIG_HOME", str(tmp_path / "elsewhere"))
+                assert site.fs(first, "members", "remove", str(server_id)).returncode == 0
+            until(lambda: [*map(str, login_file.load().members)] == [first.address], 60)
+
+        log_in()
+        job = [sys.executable, "-m", "fileserver.cli", "fs", "--timeout", "2", "follow"]
+        site.callback(site.enter_context(Process(job)).kill)
+        see_the_job_follow(site.machines[1], 2)
+        move([first], ["127.0.0.2"])
+        assert_known_everywhere([first])
+        log_in()
+        see_the_job_follow(site.machines[2], 3)
 
 
 def launch(cluster, server_id, servers):
