@@ -22,15 +22,26 @@ class Encryption:
 
     def __init__(self, tls: Tls) -> None:
         """Read the files. Raises CertificateError."""
+        self._tls: Final = tls
         self._context: Final = RenewedContext(tls, client_context) if isinstance(tls, TlsFiles) else tls
 
     def wrap(self, connected: socket.socket, server: Address) -> ssl.SSLSocket:
         """Return a socket that takes the place of a connected one. Its handshake checks that this is the server."""
         if isinstance(self._context, RenewedContext):
             self._context.renew()
+            self._follow_patching(self._context)
         with self.handshake(connected.close, server):
             name = certified_name(server.host)
             return self._context.wrap_socket(connected, server_hostname=name, do_handshake_on_connect=False)
+
+    def _follow_patching(self, context: RenewedContext) -> None:
+        """Replace a context that was created before gevent patched `ssl`, since it can't wrap sockets any more.
+
+        That is the order under ``gunicorn --preload``, which imports the application first and patches each worker.
+        """
+        is_current: bool = isinstance(context.current, ssl.SSLContext)
+        if not is_current and isinstance(self._tls, TlsFiles):
+            context.current = client_context(self._tls)
 
     @contextmanager
     def handshake(self, close: Callable[[], None], server: Address) -> Iterator[None]:
