@@ -51,6 +51,7 @@ class ClientOptions(NamedTuple):
             name = name or os.fsencode(setting("client") or "")
             tls = tls or _tls()
             auth = auth or _auth()
+        _check_tls(tls)
         author = encode_client(name) if name else b""
         return cls(parse_servers(servers), check_timeout(timeout_seconds), author, tls, auth, bool(retry))
 
@@ -97,6 +98,16 @@ def read_secret(file: str | None, variable: str | None = None) -> str | None:
 def bare_secret(text: str) -> str:
     """Remove what editors and shells put around a secret: a byte order mark, spaces and line ends."""
     return text.removeprefix("\ufeff").strip()
+
+
+def _check_tls(tls: object) -> None:
+    # A context is recognized by its method, because importing `ssl` takes time, and gevent replaces its classes.
+    if tls is None or isinstance(tls, TlsFiles) or hasattr(tls, "wrap_socket"):
+        return
+    raise TypeError(
+        f"tls must be a TlsFiles, an ssl.SSLContext or None, not {type(tls).__name__}: "
+        'pass TlsFiles(ca="ca.pem") with the CA certificate of the cluster'
+    )
 
 
 def _servers() -> tuple[Address, ...]:

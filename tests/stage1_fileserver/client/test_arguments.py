@@ -3,6 +3,7 @@
 import math
 from datetime import timedelta
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -135,3 +136,9 @@ def test_a_name_that_is_not_text() -> None:
     """As file names on a disk can be."""
     with pytest.raises(library.BadRequestError, match="valid UTF-8"):
         CLIENT.read("\udcff")
+
+
+@pytest.mark.parametrize("tls", [True, False, "ca.pem", Path("ca.pem"), {"ca": "ca.pem"}])
+def test_tls_needs_files_or_a_context(tls) -> None:
+    with pytest.raises(TypeError, match=r"TlsFiles\(ca="):
+        Client(NOBODY, tls=tls)
