@@ -67,18 +67,23 @@ class Announcer:
         self._task: Task | None = None
         self._is_stopped = False
         self._withdrawal = _Withdrawal.NOT_BEGUN
+        self._start_error: Exception | None = None
+        self._is_decided: Final = self._driver.event()
         self._woken: Final = self._driver.event()
         self._has_ended: Final = self._driver.event()
 
     async def start(self) -> None:
         """Create or replace the file, and renew it in the background. Raises ClientError."""
-        write = Write(self._name, self._content, self._seconds, self._attributes)
+        task_name = f"announcement {self._name.decode()}"
         try:
-            self._schedule_renewal()
-            self._set_version(expect(int, await self._session.call(Proposal((write,)))))
-            if self._driver.lease_time() >= self._renew_at:  # After a slow reply, the file may have expired already.
-                await self._refresh()
-            self._task = self._driver.spawn(self._keep, f"announcement {self._name.decode()}")
+            if self._driver.is_blocking:  # A thread can't be cancelled, so Ctrl+C would have to wait for its write.
+                await self._create()
+                self._task = self._driver.spawn(self._keep, task_name)
+            else:
+                self._task = self._driver.spawn(self._create_and_keep, task_name)
+                await self._is_decided.wait()
+                if self._start_error is not None:
+                    raise self._start_error
         except (BadRequestError, NotAppliedError):
             raise  # Nothing was written.
         except BaseException:
@@ -106,6 +111,31 @@ class Announcer:
         if self._withdrawal is _Withdrawal.NOT_BEGUN:
             task.cancel()
         await task.join()
+
+    async def _create(self) -> None:
+        write = Write(self._name, self._content, self._seconds, self._attributes)
+        self._schedule_renewal()
+        self._set_version(expect(int, await self._session.call(Proposal((write,)))))
+        if self._driver.lease_time() >= self._renew_at:  # After a slow reply, the file may have expired already.
+            await self._refresh()
+
+    async def _create_and_keep(self) -> None:
+        """Send the first write where the caller's cancellation can't reach it.
+
+        Otherwise the withdrawal could overtake the abandoned write, find no file, and leave the service listed.
+        """
+        self._start_error = ClientError("the announcement was cancelled before it began")
+        try:
+            await self._create()
+        except Exception as error:  # noqa: BLE001 - `start` raises it
+            self._start_error = error
+        else:
+            self._start_error = None
+            self._is_decided.set()
+            await self._keep()
+        finally:
+            self._is_decided.set()
+            self._has_ended.set()
 
     async def _keep(self) -> None:
         try:

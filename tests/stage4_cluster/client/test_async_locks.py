@@ -138,6 +138,18 @@ def test_a_lock_that_is_granted_after_the_cancellation_is_forgotten(run, name):
     run(main)
 
 
+def test_cancelling_an_announcement_at_any_point_leaves_nothing_behind(run, name):
+    async def main(client):
+        for number in range(60):
+            with anyio.move_on_after(number**2 * 0.00001):
+                async with client.announce(f"{name}/{number}", "here", lease_seconds=LONG):
+                    await anyio.sleep_forever()
+        assert not await client.list(f"{name}/")
+        assert not client.session.held_locks
+
+    run(main)
+
+
 def test_the_cancellations_of_asyncio(cluster, name):
     async def main():
         async with AsyncClient(cluster.servers) as client:
