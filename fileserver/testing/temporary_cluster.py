@@ -207,12 +207,14 @@ def _watched_directory() -> Iterator[tuple[Path, int]]:
     """Make a temporary directory, and a process group. A watchdog removes both if this process dies."""
     with ExitStack() as stack:
         name = tempfile.mkdtemp(prefix="quintet-test-")
-        _at_end(stack, partial(shutil.rmtree, name, ignore_errors=True))
+        remove = partial(shutil.rmtree, name, ignore_errors=True)
+        _at_end(stack, remove)  # In case the watchdog can't start.
         command = [sys.executable, "-I", "-S", str(_WATCHDOG), str(os.getpid()), name]
         nowhere = subprocess.DEVNULL
         process = subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere, process_group=0)
         _at_end(stack, process.wait)
         _at_end(stack, process.kill)
+        _at_end(stack, remove)  # This runs first, so the watchdog can finish the job if this process dies meanwhile.
         yield Path(name), process.pid
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import signal
 import socket
 import ssl
@@ -191,3 +192,18 @@ def test_the_plugin_imports_nothing_else():
     program = "import pytest, sys; old = {*sys.modules}; import fileserver.pytest_plugin; print(*{*sys.modules} - old)"
     imported = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert sorted(imported) == ["fileserver", "fileserver.pytest_plugin"]
+
+
+@pytest.mark.linux("/proc")
+def test_the_watchdog_stays_until_the_directory_is_removed(monkeypatch):
+    remove = shutil.rmtree
+    watchers = []
+
+    def remove_and_record(directory, **options):
+        watchers.append(processes_of(Path(directory)))
+        remove(directory, **options)
+
+    monkeypatch.setattr(shutil, "rmtree", remove_and_record)
+    with testing.cluster():
+        pass
+    assert watchers[0]
