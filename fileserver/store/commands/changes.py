@@ -120,6 +120,7 @@ class Changes:
         self._keeps_access = keeps_access
         self._version = state.version
         self._overlay: dict[Name, File | None] = {}
+        self._deleted: dict[Name, File] = {}  # Their tombstones don't exist until the commit.
         self._layouts: dict[int, Layout] = {}  # By uncommitted version.
         self._zeros: dict[int, Extent] = {}  # By size.
         self._selections = self._selected = 0
@@ -344,6 +345,7 @@ class Changes:
         old = self.open(name)
         assert old is not None, "the handler has checked this"
         self._add(DELETE, name, old, None)
+        self._deleted[name] = old
 
     # Kept versions
 
@@ -418,7 +420,7 @@ class Changes:
         """Return the deadline for a version that comes back: the current file's, or else one from its tombstone."""
         current = self._lookup(name)
         if current is None and self.reverts_keep_expiry:
-            current = self._state.table.get(name)  # If this transaction has removed it, there is no tombstone yet.
+            current = self._deleted.get(name)
         if current is not None:
             return current.deadline_us
         return self.deadline_us(tombstones.recorded_ttl(self._removal_of(name, file)))

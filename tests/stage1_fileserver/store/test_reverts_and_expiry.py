@@ -2,7 +2,7 @@
 
 import pytest
 
-from fileserver.model.commands import CopyVersion, DeleteVersion, Revert, RevertAll, SetRule, Write
+from fileserver.model.commands import CopyVersion, DeleteVersion, Revert, RevertAll, SetRule, Touch, Write
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
@@ -63,6 +63,14 @@ def test_a_file_that_the_same_transaction_removes_keeps_its_deadline(removal, co
     file = store.table.get(NAME)
     assert file.content == b"old"
     assert file.deadline_us == deadline_us
+
+
+@pytest.mark.parametrize(("seconds", "deadline_us"), [(30, 33 * SECOND_US), (0, 0)])
+def test_a_revert_respects_an_earlier_touch_in_its_transaction(seconds, deadline_us):
+    store = store_with_token(7)
+    run(store, propose(Write(NAME, b"new", 50)))
+    run(store, together(propose(Touch(NAME, seconds)), delete(NAME), propose(Revert(NAME, 1))), clock_us=3 * SECOND_US)
+    assert store.table.get(NAME).deadline_us == deadline_us
 
 
 @pytest.mark.parametrize(("cluster_version", "count"), [(6, 1), (7, 0)])

@@ -920,8 +920,9 @@ class FilesModel:
 
     def _reverted_deadline(self, name: bytes, file: FileState) -> int:
         current = self.past[name][-1]
-        if not current.version and name in self._undo and self.cluster_version >= VERSION_7:
-            _, current = self._undo[name]  # The file as it was before this transaction.
+        if not current.version and self.cluster_version >= VERSION_7:
+            just_removed = (it.old for it in reversed(self._effects) if it.name == name and it.old.version)
+            current = next(just_removed, current)
         if current.version:
             return current.deadline_us
         return self._deadline(self._ttls.get(self._removal_of(name, file), 0))
