@@ -5,8 +5,8 @@ const SPECIAL = /[\\^$.*+?()[\]{}|]/g;
 const TOKEN = /\*\*\/|\*+|\[[^\]]+\]|\{[^{}]+\}|./gsu;
 
 /**
- * Return a test for paths. A word may occur anywhere. A pattern must match from the start of a name, or of a word in it,
- * to the end. Either may begin with "/" at the top.
+ * Return a test for paths. A word may occur anywhere. A pattern must match from the start of a name, or of a word in
+ * it, to the end. Either may begin with "/" at the top.
  */
 export function matcherOf(word) {
   const pattern = WILDCARD.test(word) ? compile(word) : null;

@@ -49,10 +49,11 @@ class PageFiles:
         # The files have another address when one of them changes, so browsers can keep them.
         folder = f"page/{sha256(b''.join(files.values())).hexdigest()[:12]}"
         self._files: Final = {f"/{folder}/{name}": content for name, content in files.items()}
-        self._start: Final = files["index.html"].replace(b'"page/', f'"{folder}/'.encode())
-        self._links: Final = ", ".join(
-            f"<{folder}/{name}>; rel=modulepreload" for name in files if name.endswith(".js")
-        )
+        # In a Link header, this list would overflow the buffer that nginx reserves for headers.
+        modules = [name for name in files if name.endswith(".js")]
+        preloads = "".join(f'<link rel="modulepreload" href="page/{name}" />\n' for name in modules)
+        html = files["index.html"].decode().replace("</head>", f"{preloads}</head>")
+        self._start: Final = html.replace('"page/', f'"{folder}/').encode()
 
     async def index(self, _request: Request, _upstream: Upstream) -> Response:
         """Answer ``GET /``."""
@@ -61,7 +62,6 @@ class PageFiles:
             "Cross-Origin-Opener-Policy": "same-origin",
             "Referrer-Policy": "no-referrer",
             "Cache-Control": "no-cache",
-            "Link": self._links,
         }
         return Response(HTTPStatus.OK, headers, self._start, _CONTENT_SECURITY_POLICY)
 

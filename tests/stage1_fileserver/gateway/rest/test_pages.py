@@ -15,7 +15,6 @@ def test_everything_the_page_refers_to_is_there(web: Web) -> None:
     page = web("GET", "/")
     assert (page.status, page.headers["content-type"]) == (200, "text/html; charset=utf-8")
     names = set(re.findall(r'(?:href|src)="([^"#]+)"', page.body.decode()))
-    names |= set(re.findall("<([^>]+)>", page.headers["link"]))
     assert len(names) > 30
     types = {"js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
     for name in names:
@@ -26,6 +25,12 @@ def test_everything_the_page_refers_to_is_there(web: Web) -> None:
         for imported in re.findall(r'^import .*? from "([^"]+)";', answer.body.decode(), re.MULTILINE | re.DOTALL):
             assert imported.startswith("."), f"{name} needs {imported}, which is on another host"
     assert web("GET", f"/{next(iter(names))}.old").status == 404
+
+
+def test_the_headers_of_the_page_leave_space_in_a_proxy(web: Web) -> None:
+    """By default, nginx answers 502 if they exceed 4 KiB."""
+    headers = web("GET", "/").headers
+    assert sum(len(name) + len(value) for name, value in headers.items()) < 2048
 
 
 def test_the_page_runs_no_foreign_scripts(web: Web) -> None:
