@@ -1,4 +1,4 @@
-"""Finds out whether files that no longer exist were deleted or expired.
+"""Finds out whether files were deleted or have expired since an earlier version.
 
 Since cluster version 7, the tombstone says so. For older tombstones only the history does, as far as it reaches.
 """
@@ -65,7 +65,11 @@ async def _tombstones(session: AnySession, prefix: Name, versions: Mapping[Name,
         last = page[-1]
         while pending and path_of(pending[-1]) < path_of(last.name):
             pending.pop()
-        before = last.id if last.name in versions else VERSION_MAX
+        before = VERSION_MAX
+        if last.id > versions.get(last.name, VERSION_MAX):
+            before = last.id
+        elif last.name in versions:  # Its remaining versions are older than the wanted one.
+            pending.pop()
     return tombstones
 
 

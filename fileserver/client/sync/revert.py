@@ -67,7 +67,7 @@ class Plan(NamedTuple):
     """The files that have another version now. Some may have changed back."""
     unknown: Unknown
     expired: list[Name]
-    """The files that stay absent because they have expired."""
+    """The files that aren't restored because they have expired. A later file of the same name stays as it is."""
     permanent: list[Name]
     """The deleted files that come back without an expiry."""
     suits_store: bool
@@ -140,11 +140,11 @@ async def compare(
         difference = Difference(name, then.get(name), now.get(name))
         if difference.old is not difference.new:
             differences.append(difference)
-    absent = {each.name: each.old.version for each in differences if each.old and not each.new}
-    removals = await find_removals(session, prefix, absent)
+    old_versions = {each.name: each.old.version for each in differences if each.old}
+    removals = await find_removals(session, prefix, old_versions)
     changed = [each for each in differences if each.name not in removals.expired]
     _refuse_clashes(then, now, changed)
-    permanent = absent.keys() - removals.expired
+    permanent = {each.name for each in changed if not each.new}
     if await can_keep_deadlines(session):
         permanent -= removals.with_ttl
         suits_store = removals.expired <= removals.with_ttl  # Otherwise some expired before the upgrade.

@@ -384,7 +384,7 @@ class Changes:
     def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
         """Return the files with a prefix that were different at a version, as they were then.
 
-        Locks and files that have expired are left out.
+        Locks are left out. So are files that have expired, even if another file has taken the name since.
         """
         self._authorize(prefix, self.rights.write)
         past = Past(self._state)
@@ -398,10 +398,11 @@ class Changes:
         changed = []
         for name, then in files:
             now = self._lookup(name)
-            if now is None and then is not None and tombstones.EXPIRED_MARK in self._removal_of(name, then):
-                continue
             reverted = after_revert(then, now)
-            if reverted is not now:
+            if reverted is now:
+                continue
+            has_expired = reverted is not None and tombstones.EXPIRED_MARK in self._removal_of(name, reverted)
+            if not has_expired:
                 changed.append((name, reverted))
         return changed
 

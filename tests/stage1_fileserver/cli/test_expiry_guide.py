@@ -310,6 +310,20 @@ def test_no_folder_revert_resurrects_an_expired_file(scene, monkeypatch):
 
 
 @in_both_versions
+def test_no_folder_revert_replaces_a_file_with_its_expired_predecessor(scene, monkeypatch):
+    monkeypatch.setattr(removals, "_PAGE_VERSIONS", 2)
+    scene.old = scene.client.write(scene.b, "deleted by mistake")
+    scene.let_expire(scene.a)
+    scene.client.write(scene.a, "successor")
+    assert f"expired, so not restored: {scene.a}" in scene.do("fs revert -r {folder} --at {old} --dry-run")
+    for way in FOLDER_REVERTS:
+        scene.client.delete(scene.b)
+        scene.do(way)
+        assert scene.client.read(scene.a).content == b"successor"
+        assert scene.client.exists(scene.b)
+
+
+@in_both_versions
 def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
     async def expire(_session, _names):
         scene.let_expire(scene.a)

@@ -82,6 +82,20 @@ def test_an_expired_file_stays_absent_although_its_name_was_reused(cluster_versi
     ]
 
 
+@pytest.mark.parametrize(("cluster_version", "content"), [(6, b"old"), (7, b"successor")])
+def test_an_expired_file_does_not_replace_its_successor(cluster_version, content):
+    store = store_with_token(cluster_version)
+    run(store, propose(Write(NAME, b"successor")), propose(RevertAll(b"d/", 1)), clock_us=20 * SECOND_US)
+    assert store.table.get(NAME).content == content
+
+
+def test_data_that_took_the_name_of_an_expired_lock_is_deleted():
+    store = store_with_token()
+    run(store, propose(Write(NAME, b"holder", 10, (LOCK_MARK,))), clock_us=SECOND_US)
+    run(store, write(NAME), propose(RevertAll(b"d/", 2)), clock_us=20 * SECOND_US)
+    assert store.table.get(NAME) is None
+
+
 def test_an_expired_file_that_is_reverted_by_name_expires_again():
     store = store_with_token()
     run(store, propose(Revert(NAME, 1)), clock_us=20 * SECOND_US)

@@ -314,7 +314,7 @@ _REVERTED: Final = _object(
         "before": {**_INSTANT, "description": "revert to this version to undo the revert"},
         "changed": {**_WHOLE, "description": "how many files were written or deleted"},
     },
-    expired={**_WHOLE, "description": "how many files stay absent because they have expired"},
+    expired={**_WHOLE, "description": "how many files aren't restored because they have expired"},
     without_expiry={**_WHOLE, "description": "how many deleted files are back without an expiry"},
     unknown=_UNKNOWN,
 )

@@ -950,10 +950,9 @@ class FilesModel:
             is_unchanged = now.version and then is not None and then.is_like(now)
             if is_unchanged or now.is_held_lock:
                 continue
-            if then is not None and not now.version and self._has_expired(name, then):
-                continue
             if then is not None and LOCK_MARK not in then.attributes:
-                changed[name] = then
+                if not self._has_expired(name, then):
+                    changed[name] = then
             elif now.version:
                 changed[name] = None
         for name in changed:
