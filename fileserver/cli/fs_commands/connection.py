@@ -245,7 +245,8 @@ class ClusterAccess:
             given = self.known(()).given
             cluster_id = cluster_id or self.login.cluster_id
         tls = self.tls_for(self.servers)
-        return find_members(servers, given, cluster_id, is_guess=self.is_guess, tls=tls, seconds=seconds)
+        with explained_errors():
+            return find_members(servers, given, cluster_id, is_guess=self.is_guess, tls=tls, seconds=seconds)
 
     def status_of(self, servers: Sequence[Address], seconds: float = _STATUS_SECONDS) -> ServerStatus | None:
         """Return the status of one of these members; None if none of them answers."""

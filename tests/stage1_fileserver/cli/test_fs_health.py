@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Collection
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,7 +18,7 @@ from fileserver.client.operating.verdict import Verdict, judge, majority_digest
 from fileserver.config import Address
 from fileserver.local_cluster.registry import USUAL_SERVERS
 from fileserver.model.status import MemberStatus, ServerStatus
-from tests.support.programs import invoke
+from tests.support.programs import invoke, one_line
 
 DOWN = "Connection refused"
 LEARNER = {"voter": False, "wanted": False}
@@ -190,6 +191,27 @@ def test_the_advice_when_nobody_answers_depends_on_who_was_asked(monkeypatch, tm
     assert f"server in {tmp_path}: run the command with sudo" in advice()
     assert "start_cluster" not in how_to_reach(USUAL_SERVERS)
     assert b"with sudo" in invoke("fs", "stop").stderr
+
+
+@pytest.mark.parametrize("command", ["health", "status", "stop"])
+def test_a_ca_that_cannot_be_read_is_reported_in_one_line(alone: Address, tmp_path: Path, command: str) -> None:
+    missing = tmp_path / "ca.pem"
+    done = invoke("fs", "--servers", str(alone), "--ca", missing, command)
+    assert done.returncode == 2
+    assert one_line(done) == f"--ca: {missing}: No such file or directory"
+
+
+@pytest.mark.parametrize(
+    ("why", "advice"),
+    [
+        ("timed out", "log in again if it has a new address"),
+        ("its certificate isn't signed by a trusted authority", "log in again if the CA was replaced"),
+    ],
+)
+def test_health_says_what_to_do_if_no_server_answers(why: str, advice: str) -> None:
+    (obstacle,) = verdict(why).obstacles
+    assert obstacle.startswith(f"host:1 doesn't answer: {why}. ")
+    assert advice in obstacle
 
 
 def test_the_majority_of_digests_is_that_of_all_voters() -> None:
