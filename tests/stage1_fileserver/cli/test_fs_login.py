@@ -16,6 +16,7 @@ from fileserver.config import Address
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
+from fileserver.platforms import owners
 from fileserver.server.certificates.authority import LASTING, Authority
 from raftnode.network.tls.files import TlsFiles
 from tests.support.programs import Run, invoke, one_line
@@ -185,3 +186,18 @@ def test_a_command_that_exits_keeps_the_members_of_a_newer_login(alone: Address,
         newer = login_file.load()._replace(named=moved, members=moved, cluster_id="1")
         cluster.update_login(newer)
     assert login_file.load() == newer
+
+
+@pytest.mark.parametrize("into", [[], ["--into"]])
+def test_a_backup_under_sudo_uses_the_login_of_the_caller(
+    alone: Address, anna: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, into: list[str]
+) -> None:
+    assert invoke("fs", "login", str(alone), "--user", "root", "--token-file", tmp_path / "root").returncode == 0
+    expand = os.path.expanduser
+    monkeypatch.setattr(os.path, "expanduser", lambda path: expand(str(path).replace("~anna/.", f"{tmp_path}/")))
+    monkeypatch.setattr(owners, "is_root", lambda: True)
+    monkeypatch.setenv("SUDO_USER", "anna")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config-of-root"))
+    done = invoke("fs", "--servers", str(alone), "backup", *into, tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    assert b"2 users" in done.stdout

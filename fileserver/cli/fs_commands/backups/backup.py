@@ -101,8 +101,7 @@ def backup(
         raise click.UsageError("Missing argument 'FILE', or --into DIR.")
     is_stream = file in _STANDARD_OUTPUT or Path(file).is_fifo()
     _refuse_unsuitable(file)
-    cluster.follow_rotations()
-    cluster.act_as_admin()
+    _choose_credentials(cluster)
     name = "standard output" if file == "-" else file
     bar = Bar("saving")
     try:
@@ -127,6 +126,12 @@ def backup(
     _fail_if_flawed(dump)
 
 
+def _choose_credentials(cluster: ClusterAccess) -> None:
+    cluster.follow_rotations()
+    if cluster.act_as_admin() is None:
+        cluster.apply_login_before_sudo()  # Often only root can write to the disk for backups.
+
+
 def _refuse_unsuitable(file: str) -> None:
     if why := why_forbidden(os.fsencode(Path(file).name)):  # On NTFS, 12:30.backup is a hidden stream of the file 12.
         fail(f"{file}: {why}")
@@ -149,8 +154,7 @@ def follow(cluster: ClusterAccess) -> None:
 
 
 def _back_up_into(cluster: ClusterAccess, directory: Path, keep: int | None, query: queries.Dump) -> None:
-    cluster.follow_rotations()
-    cluster.act_as_admin()
+    _choose_credentials(cluster)
     bar = Bar("saving")
     try:
         with locked_series(directory, warn) as series:
