@@ -266,11 +266,18 @@ class PathOption(click.Path):
             self.fail("The path is empty.", param, ctx)
         if isinstance(value, str):
             value = console.expand_home(value)
+        is_stream = self.allow_dash and value == "-"
+        if self.readable and not is_stream and os.path.exists(value) and not os.access(value, os.R_OK):
+            self.fail(f"{value}: Permission denied: run this with sudo, or as its owner", param, ctx)
         return super().convert(value, param, ctx)
 
     def fail(self, message: str, param: click.Parameter | None = None, ctx: click.Context | None = None) -> NoReturn:
         """End the program with one line, without click's hint to read the help."""
-        fail(f"{param.opts[0]}: {message}" if param is not None else message)
+        if isinstance(param, click.Option):
+            fail(f"{param.opts[0]}: {message}")
+        if param is not None:
+            fail(f"{param.human_readable_name}: {message}")
+        fail(message)
 
 
 config_option: Final = partial(click.option, "--config", "config_file", type=PathOption(path_type=Path))

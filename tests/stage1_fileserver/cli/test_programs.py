@@ -296,7 +296,10 @@ def test_an_unreadable_directory_is_reported_in_one_line(tmp_path: Path, monkeyp
     """os.access is replaced, because root may read everything."""
     monkeypatch.setattr(os, "access", lambda _path, wanted: wanted != os.R_OK)
     done = CliRunner().invoke(start_cluster.main, ["--dir", str(tmp_path)])
-    assert (done.exit_code, done.output) == (2, f"--dir: Path {str(tmp_path)!r} is not readable.\n")
+    refusal = f"{tmp_path}: Permission denied: run this with sudo, or as its owner"
+    assert (done.exit_code, done.output) == (2, f"--dir: {refusal}\n")
+    for command in ("check", "recover"):
+        assert one_line(invoke("fileserver", command, tmp_path)) == f"DIR: {refusal}"
 
 
 @pytest.mark.linux("bin/bench")
