@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 PROCEDURE = (
     (ROOT / "docs/reference/operations.md").read_text().partition("## Changing addresses")[2].partition("\n## ")[0]
 )
-EDIT, WAIT = (line.strip() for line in PROCEDURE.splitlines() if line.strip().startswith(("sudo ", "bin/")))
+EDIT, WAIT = (line.strip() for line in PROCEDURE.splitlines() if line.strip().startswith("sudo "))
 LARGE = noise(0, 300_000)
 
 
@@ -48,7 +48,7 @@ def move(machines, hosts):
     for machine in machines:
         machine.start()
     line = WAIT.replace("10.0.1.1:8080", chosen.address).replace("/var/lib/quintet", str(chosen.directory))
-    done = invoke("fs", *shlex.split(line)[1:])
+    done = invoke("fs", *shlex.split(line)[2:])
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -127,6 +127,20 @@ def test_a_running_job_adopts_the_login_that_replaces_its_old_addresses(tmp_path
         assert_known_everywhere([first])
         log_in()
         see_the_job_follow(site.machines[2], 3)
+
+
+def test_a_directory_that_was_emptied_in_place_can_be_prepared_again(tmp_path):
+    section = (ROOT / "docs/operations.md").read_text().partition("## Moving a server's directory away")[2]
+    (line,) = (each.removeprefix("sudo ") for each in section.splitlines() if each.startswith("sudo sh "))
+    with Site(tmp_path) as site:
+        machine = site.found()
+        old_authority = (machine.directory / "ca.pem").read_text()
+        subprocess.run(shlex.split(line.replace("/var/lib/quintet", str(machine.directory))), check=True)
+        assert b"admin token" in machine.prepare("init").stdout
+        machine.start()
+        machine.wait_for_voters(1)
+        (kept,) = machine.directory.glob(".old-*/ca.pem")
+        assert kept.read_text() == old_authority
 
 
 def launch(cluster, server_id, servers):
