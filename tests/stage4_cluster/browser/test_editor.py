@@ -254,6 +254,31 @@ def test_tabs_share_a_draft(browser: Browser, server: testing.Cluster, client: C
         expect(edit(first, "shared")).to_have_value("finished")
 
 
+@pytest.mark.parametrize("leaving", ["reload", "escape", "discard"])
+def test_a_forgotten_tab_spares_a_newer_draft(browser: Browser, server: testing.Cluster, leaving: str) -> None:
+    with browser.new_context(base_url=server.url()) as context:
+        forgotten = context.new_page()
+        edit(forgotten, "forgotten").fill("early")
+        forgotten.wait_for_function("() => localStorage.length > 0")
+        active = context.new_page()
+        edit(active, "forgotten").fill("later")
+        active.goto("/livez")
+        forgotten.wait_for_function("() => Object.values(localStorage)[0].includes('later')")
+        if leaving == "reload":
+            with forgotten.expect_event("dialog") as question:
+                forgotten.evaluate("setTimeout(() => location.reload())")
+            with forgotten.expect_event("load"):
+                question.value.accept()
+        elif leaving == "escape":
+            forgotten.keyboard.press("Escape")
+        else:
+            forgotten.get_by_role("button", name="Discard").click()
+        expect(edit(active, "forgotten")).to_have_value("later")
+        if leaving == "escape":
+            forgotten.get_by_role("button", name="Use this tab's text").click()
+            expect(forgotten.get_by_role("textbox", name="Text")).to_have_value("early")
+
+
 @pytest.mark.parametrize("closes_editor", [False, True])
 def test_leaving_needs_confirmation_if_the_draft_is_not_stored(
     browser: Browser, server: testing.Cluster, closes_editor: bool

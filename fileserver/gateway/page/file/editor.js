@@ -38,8 +38,8 @@ export class Editor {
   #hadConflicts = false;
   /** Whether the file was deleted or expired, so that a save would bring it back. */
   #isGone = false;
-  /** Whether this editor has loaded or stored the file's draft. Any other draft belongs to another tab. */
-  #ownsDraft = false;
+  /** The `{text, version}` that this editor last loaded or stored as a draft. Any other draft is another tab's. */
+  #draft = null;
   #closed = new AbortController();
   #field;
   #note = element("div", { role: "status" });
@@ -89,11 +89,14 @@ export class Editor {
   close() {
     this.#closed.abort();
     this.#keep();
+    if (!this.#isSuperseded() || this.#isSaving) return;
+    const action = { text: "Use this tab's text", run: this.#resumer() };
+    notify(`Another tab has a newer draft of ${shownPath(this.#path)}, which was kept.`, { action });
   }
 
   async #begin(file) {
     const draft = this.#page.settings.draft(this.#path);
-    this.#ownsDraft = draft !== null;
+    this.#draft = draft;
     this.#edit(file);
     // The drafts of release 0.7.0 and earlier include the BOM.
     if (draft !== null) this.#field.value = draft.text.replace(/^\ufeff/, "");
@@ -172,17 +175,43 @@ export class Editor {
   #keep() {
     clearTimeout(this.#timer);
     if (this.#version === undefined) return;
+    if (!this.#isChanged()) return this.#dropDraft();
     const { settings } = this.#page;
-    const isChanged = this.#isChanged();
-    if (isChanged) settings.keepDraft(this.#path, this.#field.value, this.#version);
-    else if (this.#ownsDraft) settings.dropDraft(this.#path);
-    this.#ownsDraft = isChanged;
+    const draft = { text: this.#field.value, version: this.#version };
+    // Tabs share one draft per file. The last one typed wins, so closing a forgotten tab can't overwrite later work.
+    if (isSameDraft(draft, this.#draft) && settings.draft(this.#path) !== null) return;
+    settings.keepDraft(this.#path, draft.text, draft.version);
+    this.#draft = draft;
+  }
+
+  #dropDraft() {
+    if (this.#ownsDraft()) this.#page.settings.dropDraft(this.#path);
+    this.#draft = null;
+  }
+
+  #ownsDraft() {
+    return isSameDraft(this.#draft, this.#page.settings.draft(this.#path));
+  }
+
+  /** Return whether another tab has replaced this editor's draft. */
+  #isSuperseded() {
+    return this.#draft !== null && !this.#ownsDraft();
+  }
+
+  /** Return a function that reopens the editor with the current text. */
+  #resumer() {
+    const text = this.#field.value;
+    const version = this.#version;
+    return () => {
+      this.#page.settings.keepDraft(this.#path, text, version);
+      location.hash = fileAddress(this.#path, "edit");
+    };
   }
 
   /** The page's own check has already run, and has missed anything that was typed since the last draft. */
   #beforeUnload(event) {
     this.#keep();
-    if (this.#page.settings.hasUnstoredDraft) event.preventDefault();
+    if (this.#page.settings.hasUnstoredDraft || this.#isSuperseded()) event.preventDefault();
   }
 
   #warn(version) {
@@ -317,18 +346,13 @@ export class Editor {
   }
 
   #discard() {
-    const text = this.#field.value;
-    const version = this.#version;
+    const undo = this.#resumer();
     const wasChanged = this.#isChanged();
     this.#field.value = this.#base ?? "";
-    if (this.#ownsDraft) this.#page.settings.dropDraft(this.#path);
+    this.#dropDraft();
     this.#version = undefined;
     this.#onclose();
     if (!wasChanged) return;
-    const undo = () => {
-      this.#page.settings.keepDraft(this.#path, text, version);
-      location.hash = fileAddress(this.#path, "edit");
-    };
     notify("Your changes were discarded.", { action: { text: "Undo", run: undo } });
   }
 
@@ -349,6 +373,10 @@ export class Editor {
     this.#keep();
     this.#onclose();
   }
+}
+
+function isSameDraft(draft, other) {
+  return draft !== null && other !== null && draft.text === other.text && draft.version === other.version;
 }
 
 function areEqual(bytes, otherBytes) {
