@@ -344,6 +344,19 @@ def test_saving_unchanged_text_creates_no_version(page: Page, client: Client) ->
     assert client.read("habit").version == version
 
 
+def test_the_original_text_can_be_saved_over_a_newer_version(page: Page, client: Client) -> None:
+    client.write("overtaken", "good")
+    field = edit(page, "overtaken")
+    field.fill("better")
+    client.write("overtaken", "bad")
+    expect(page.get_by_role("button", name="Compare")).to_be_visible()
+    field.fill("good")
+    page.keyboard.press("Control+s")
+    page.get_by_role("button", name="Keep mine").click()
+    expect(page.locator("#notices")).to_contain_text("Saved overtaken")
+    assert client.read("overtaken").text == "good"
+
+
 def test_a_draft_follows_a_rename_without_a_conflict(page: Page, client: Client) -> None:
     client.write("before", "old")
     edit(page, "before").fill("new")

@@ -38,6 +38,8 @@ export class Editor {
   #hadConflicts = false;
   /** Whether the file was deleted or expired, so that a save would bring it back. */
   #isGone = false;
+  /** Whether a newer version has replaced the one that is being edited. */
+  #isOutdated = false;
   /** The `{text, version}` that this editor last loaded or stored as a draft. Any other draft is another tab's. */
   #draft = null;
   #closed = new AbortController();
@@ -122,6 +124,7 @@ export class Editor {
       fill(this.#note);
     } else {
       this.#adopt(old.bytes, version);
+      this.#isOutdated = true;
     }
   }
 
@@ -149,6 +152,7 @@ export class Editor {
     this.#base = text === null ? null : normalized(text);
     this.#version = version;
     this.#isGone = false;
+    this.#isOutdated = false;
   }
 
   #jumpToConflict() {
@@ -215,6 +219,7 @@ export class Editor {
   }
 
   #warn(version) {
+    this.#isOutdated = version !== null;
     const change = this.#page.history.changes.find((each) => each.path === this.#path);
     const who = change?.client ?? "Somebody";
     let text = `${who} has changed this file since you began. `;
@@ -260,7 +265,7 @@ export class Editor {
   /** Return whether the text is now stored. */
   async #saveOnce() {
     // An identical version would wake every watcher, and push a real one out of the kept versions.
-    if (this.#version !== null && !this.#isChanged()) {
+    if (this.#version !== null && !this.#isOutdated && !this.#isChanged()) {
       notify(`No changes to save in ${shownPath(this.#path)}`);
       return true;
     }
