@@ -209,7 +209,13 @@ def test_searching_with_wildcards(page: Page, client: Client) -> None:
 
 @pytest.mark.parametrize(
     ("name", "text", "indent"),
-    [("Makefile", "all:\n", "\t"), ("tab.yml", "all:\n", "  "), ("tab.py", "if a:\n    b\n", "    ")],
+    [
+        ("Makefile", "all:\n", "\t"),
+        ("rules.mk", "SOURCES = a.c \\\n    b.c\nall:\n", "\t"),
+        ("padded.tsv", "  1\tAnna\n  2", "\t"),
+        ("tab.yml", "all:\n", "  "),
+        ("tab.py", "if a:\n    b\n", "    "),
+    ],
 )
 def test_tab_indents_like_the_file(page: Page, client: Client, name: str, text: str, indent: str) -> None:
     client.write(name, text)

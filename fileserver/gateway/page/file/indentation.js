@@ -1,9 +1,12 @@
 /** Indents lines the way the rest of a file does. */
 
 const YAML_INDENT = "  ";
+/** Files in which a tab is syntax. */
+const NEEDS_TABS = /(^|\/)(GNU)?makefile(\.(am|in))?$|\.(mk|tsv)$/i;
 
 /** Return one level of indentation for a file. */
 export function indentOf(path, text) {
+  if (NEEDS_TABS.test(path)) return "\t";
   const isYaml = /\.ya?ml$/i.test(path); // YAML forbids tabs.
   if (!isYaml && /^\t/m.test(text)) return "\t";
   // A single space usually aligns a comment.
