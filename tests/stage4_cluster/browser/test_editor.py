@@ -242,6 +242,19 @@ def test_tab_shifts_the_selected_lines(page: Page, client: Client) -> None:
     expect(field).not_to_be_focused()
 
 
+def test_shifting_many_lines_is_a_single_edit(page: Page, client: Client) -> None:
+    client.write("many.yml", "a: 1\n" * 400)
+    field = edit(page, "many.yml")
+    field.evaluate("field => { field.edits = 0; field.addEventListener('input', () => field.edits++); }")
+    page.keyboard.press("Control+a")
+    page.keyboard.press("Tab")
+    assert field.evaluate("field => field.edits") == 1
+    save(page)
+    assert client.read("many.yml").text == "  a: 1\n" * 400
+    page.keyboard.press("Shift+Tab")
+    expect(field).to_have_value("a: 1\n" * 400)
+
+
 def test_tabs_share_a_draft(browser: Browser, server: testing.Cluster, client: Client) -> None:
     client.write("shared", "old")
     with browser.new_context(base_url=server.url()) as context:

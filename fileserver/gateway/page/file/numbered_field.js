@@ -3,6 +3,9 @@
 import { element, setText } from "../parts/elements.js";
 import { indentOf, indented, unindented } from "./indentation.js";
 
+/** Chromium's `execCommand` inserts line by line, in quadratic time. Thousands of lines would freeze the page. */
+const UNDOABLE_LINES_MAX = 300;
+
 /** Return the number of the line that contains a position, counting from 1. */
 export function lineAt(text, position) {
   let line = 1;
@@ -116,7 +119,12 @@ export class NumberedField {
   /** Replace a range as if the user had typed. Only `execCommand` preserves the browser's undo history. */
   #replace(start, end, text) {
     this.#field.setSelectionRange(start, end);
-    document.execCommand("insertText", false, text);
+    if (lineAt(text, Infinity) <= UNDOABLE_LINES_MAX) {
+      document.execCommand("insertText", false, text);
+    } else {
+      this.#field.setRangeText(text);
+      this.#field.dispatchEvent(new Event("input"));
+    }
   }
 
   get #lineHeight() {
