@@ -147,6 +147,10 @@ async def compare(
     permanent = {each.name for each in changed if not each.new}
     if await can_keep_deadlines(session):
         permanent -= removals.with_ttl
+        for each in changed:  # A file that was deleted with a TTL takes the deadline of its successor, even "never".
+            loses_ttl = each.name in removals.with_ttl and each.new is not None and not each.new.deadline_us
+            if loses_ttl and not await _is_same(session, each):
+                permanent.add(each.name)
         suits_store = removals.expired <= removals.with_ttl  # Otherwise some expired before the upgrade.
     else:
         suits_store = not removals.expired and not now.has_expiring_files()

@@ -323,6 +323,15 @@ def test_no_folder_revert_replaces_a_file_with_its_expired_predecessor(scene, mo
         assert scene.client.exists(scene.b)
 
 
+def test_a_folder_revert_says_when_a_deleted_file_inherits_permanence(scene):
+    scene.old = scene.client.write(scene.a, "token", expires_in_seconds=1000)
+    scene.client.delete(scene.a)
+    scene.client.write(scene.a, "permanent successor")
+    assert f"restored without an expiry: {scene.a}" in scene.do("fs revert -r {folder} --at {old}")
+    assert scene.client.read(scene.a).content == b"token"
+    assert "without an expiry" not in scene.do("fs revert -r {folder} --at {old}")
+
+
 @in_both_versions
 def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
     async def expire(_session, _names):
