@@ -41,11 +41,13 @@ from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.fileserver_setup import init, join
 from fileserver.cli.joining import load_with_server
 from fileserver.config import Address, ClusterConfig, ConfigError, ServerConfig, load_config
-from fileserver.config.addresses import is_host
+from fileserver.config.addresses import is_host, is_loopback
+from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.host.logs import server_log
 from fileserver.host.ports import binding
 from fileserver.host.process import collector, heap, shutdown
 from fileserver.host.process.exit_status import Exit
+from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
@@ -159,6 +161,10 @@ def main(
             await_permission(place)
         with hangup_needs_terminal(), handed_back(place), restarted_after_crash():
             config = load_or_fail(config_file, server_id, place)
+            if config.cluster == STANDALONE_CLUSTER_NAME:
+                # Here it would listen on all interfaces without TLS, and ignore its variables.
+                command = f"{as_typed('bin/fileserver')} --dir {config_file.parent} standalone"
+                fail(f"{config_file} belongs to a standalone server: start it with {command}")
             server = config.server(server_id)
             if listen is not None:
                 server = binding.with_host(server, listen)
@@ -190,7 +196,8 @@ def standalone(context: click.Context) -> None:
         )
     if not is_host(listen):
         raise click.UsageError(f"--listen: {listen!r} is not a host name or IP address")
-    prepare_process(is_open=options["is_open"])
+    # The warning about open ports goes by cluster.json, which names all interfaces wherever the server listens.
+    prepare_process(is_open=options["is_open"] or is_loopback(listen))
     try:
         settings = environment.read_environment()
         config = volume.open_volume(directory, settings)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
@@ -15,13 +16,14 @@ from typing import Final
 
 import pytest
 
-from fileserver.config import ConfigError
+from fileserver.config import ConfigError, load_config
 from fileserver.config.cluster import local_cluster
 from fileserver.setup.directory import SetupError
 from fileserver.setup.standalone.environment import Environment, read_environment
 from fileserver.setup.standalone.volume import open_volume
 from tests.project.deploy.test_deployment import instruction
 from tests.support.clusters import program_command, program_environment, run_program
+from tests.support.ports import free_cluster
 from tests.support.processes import Process
 
 pytestmark = pytest.mark.linux("namespaces")
@@ -170,9 +172,45 @@ def test_without_a_secret_nothing_is_written(set_variables, tmp_path):
     assert not (tmp_path / "volume").exists()
 
 
+@pytest.fixture
+def local_volume(tmp_path: Path) -> Path:
+    """A volume whose cluster.json has other ports, as on a machine where the usual ones are taken."""
+    volume = tmp_path / "volume"
+    open_volume(volume, read_environment())
+    document = json.loads((volume / "cluster.json").read_text())
+    (server,) = document["servers"]
+    first, second = free_cluster(2).servers
+    ports = {"client": first.client, "peer": first.peer, "http": second.client, "s3": second.peer}
+    for name, address in ports.items():
+        host = server[name].partition(":")[0]
+        server[name] = f"{host}:{address.port}"
+    (volume / "cluster.json").write_text(json.dumps(document))
+    return volume
+
+
+@pytest.mark.full
+def test_a_volume_is_not_served_without_the_word_standalone(local_volume):
+    """Its cluster.json names all interfaces, and an outdated secret would stay valid."""
+    done = run_program("fileserver", "--dir", local_volume, "--listen", "127.0.0.1")
+    assert done.returncode == 2
+    assert done.stderr.endswith(f"--dir {local_volume} standalone\n")
+    assert run_program("fileserver", "--dir", local_volume, "--check-config").returncode == 0
+
+
+@pytest.mark.full
+def test_a_server_on_loopback_does_not_warn_about_the_network(local_volume):
+    command = program_command("fileserver", "--dir", local_volume, "standalone")
+    with Process(command, env=program_environment(), stderr=subprocess.PIPE, text=True) as process:
+        assert any("event=serving " in line for line in process.stderr)
+        address = f"127.0.0.1:{load_config(local_volume / 'cluster.json').servers[0].client.port}"
+        assert run_program("fs", "--servers", address, "--user", "operator", "write", "a", "1").returncode == 0
+        process.terminate()
+        assert "not protected" not in process.stderr.read()
+
+
 @pytest.mark.full
 @pytest.mark.usefixtures("released_only")
-def test_the_first_start(set_variables):
+def test_the_first_start(set_variables, tmp_path):
     set_variables(buckets="photos,uploads,photos", hosts="my_s3")
     with started() as container:
         assert "AccessDenied" in container.get("http://my_s3:9000/photos")
@@ -182,6 +220,7 @@ def test_the_first_start(set_variables):
         peer = container.attempt(sys.executable, "-c", "import socket; socket.create_connection(('127.0.0.2', 9080))")
         assert "ConnectionRefusedError" in peer.stderr
         assert container.stop() == 0
+    assert "not protected" in (tmp_path / "volume/server-1/server.log").read_text()
 
 
 @pytest.mark.slow
