@@ -53,6 +53,12 @@ _MIB: Final = 1 << 20
 _LITTLE_ROOM_BYTES: Final = 10 << 30
 _LITTLE_ROOM_SHARE: Final = 1 / 10
 _MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
+_CLEAR_DISK: Final = (
+    "Most of the disk holds other data, not the cluster's files. Find it with `du -x` on that machine and free some "
+    "space, or enlarge the disk. `bin/fs status --disk` shows the server's share."
+)
+_COPIES_MAX: Final = 4
+"""A generous bound on how often a server stores the same bytes, in snapshots, the log and content files."""
 _CATCH_UP: Final = "Wait. If it doesn't catch up, compare its disk, processor and network with those of the others."
 
 
@@ -148,7 +154,8 @@ def _serving(status: ServerStatus, server: str) -> _Found:
         left = f"{math.ceil(missing_bytes / _MIB)} MiB of content left to fetch"
         yield "behind", f"{server} is catching up: it has {left}", _CATCH_UP
     elif failure:
-        yield "behind", f"{server} can't serve: {failure}", _MAKE_ROOM if status.disk_full else _CATCH_UP
+        advice = _how_to_free_space(status) if status.disk_full else _CATCH_UP
+        yield "behind", f"{server} can't serve: {failure}", advice
     elif status.behind_entries > BEHIND_ENTRIES_MAX:
         yield "behind", f"{server} is {status.behind_entries:,} log entries behind", _CATCH_UP
     elif status.awaits_vote:
@@ -168,13 +175,24 @@ def _room(status: ServerStatus, server: str) -> _Found:
         message = f"the disk of {server} is full"
         if kept_bytes > max(status.bytes, _MIB):
             message += f", and kept versions take more than the files ({math.ceil(kept_bytes / _MIB):,} MiB)"
-        yield "disk_full", message, _MAKE_ROOM
+        yield "disk_full", message, _how_to_free_space(status)
     elif size_bytes and free_bytes < min(_LITTLE_ROOM_BYTES, _LITTLE_ROOM_SHARE * size_bytes):
         left = f"{free_bytes // _MIB:,} of {size_bytes // _MIB:,} MiB are free"
-        yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _MAKE_ROOM
+        yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _how_to_free_space(status)
     if status.memory_full:
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
         yield "memory_full", message, "Delete small files or purge kept versions, or give the server more memory."
+
+
+def _how_to_free_space(status: ServerStatus) -> str:
+    """Advise deleting the cluster's files only if they can account for the used space."""
+    space = status.space
+    stored_bytes = status.bytes + space.kept_bytes + space.history_bytes + space.upload_bytes + space.log_bytes
+    own_bytes = max(stored_bytes, status.content.disk_bytes)
+    used_bytes = (status.disk.size_bytes or 0) - (status.disk.free_bytes or 0)
+    if used_bytes > _COPIES_MAX * own_bytes:
+        return _CLEAR_DISK
+    return _MAKE_ROOM
 
 
 def _content(status: ServerStatus, server: str) -> _Found:

@@ -128,3 +128,19 @@ def test_a_server_awaits_the_upgrade_only_once_all_support_it() -> None:
 def test_a_later_release_may_know_more() -> None:
     later = {"kind": "on_fire", "severity": "critical", "message": "it burns", "advice": "Run.", "since": 1}
     assert [*map(str, problems_of(ServerStatus(**HEALTHY, problems=[later])))] == ["it burns. Run."]
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+@pytest.mark.parametrize(
+    ("facts", "advice"),
+    [
+        ({"bytes": 10 << 20}, "Most of the disk holds other data"),
+        ({"bytes": 100 << 20}, "Delete files"),
+        ({"space": {"kept_bytes": 100 << 20}}, "Delete files"),
+        ({"space": {"history_bytes": 40 << 20, "log_bytes": 40 << 20}}, "Delete files"),
+        ({"content": {"disk_bytes": 100 << 20}}, "Delete files"),
+    ],
+)
+def test_the_advice_depends_on_what_fills_the_disk(facts: dict[str, Any], advice: str, is_full: bool) -> None:
+    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | facts | {"disk_full": is_full}))
+    assert problem.advice.startswith(advice)
