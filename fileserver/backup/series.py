@@ -86,7 +86,11 @@ class _Member(NamedTuple):
 
 @contextmanager
 def locked_series(directory: Path, warn: Callable[[str], None]) -> Iterator[Series]:
-    """Create the directory if needed, lock it, and remove what interrupted jobs have left. Raises OSError."""
+    """Create the directory if needed, lock it, and remove what interrupted jobs have left. Raises OSError.
+
+    If the ``with`` block fails, the directories that were created for it are removed, provided that they are empty.
+    """
+    created = [each for each in (directory, *directory.parents) if not each.exists()]
     make_directories(directory)
     with opened_directory(directory) as descriptor:
         try:
@@ -102,7 +106,13 @@ def locked_series(directory: Path, warn: Callable[[str], None]) -> Iterator[Seri
                 _remove(directory / name)
             except OSError as error:
                 warn(f"can't remove an incomplete backup from {directory}: {error}")
-        yield Series(directory, warn)
+        try:
+            yield Series(directory, warn)
+        except BaseException:
+            with suppress(OSError):
+                for each in created:
+                    each.rmdir()
+            raise
 
 
 @attrs.frozen

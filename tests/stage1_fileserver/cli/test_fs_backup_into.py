@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.backup.series import locked_series
+from tests.support.ports import free_cluster
 from tests.support.programs import Run, invoke, one_line
 from tests.support.standalone import standalone_server
 
@@ -65,3 +66,12 @@ def test_a_second_job_is_refused(fs: Run, tmp_path: Path) -> None:
 def test_options_that_do_not_fit_are_refused(fs: Run, tmp_path: Path, words: str) -> None:
     assert fs("backup", *words.replace("X", str(tmp_path / "x")).split()).returncode == 2
     assert not [*tmp_path.iterdir()]
+
+
+@pytest.mark.parametrize("into", ["existing", "existing/new/series"])
+def test_a_failed_backup_removes_only_the_directories_that_it_created(tmp_path: Path, into: str) -> None:
+    (tmp_path / "existing").mkdir()
+    nobody = free_cluster(1).servers[0].client
+    done = invoke("fs", "--servers", str(nobody), "--timeout", "0.2", "backup", "--into", tmp_path / into)
+    assert done.returncode == 4
+    assert [*tmp_path.rglob("*")] == [tmp_path / "existing"]
