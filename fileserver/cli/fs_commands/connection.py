@@ -30,6 +30,7 @@ from fileserver.local_cluster.registry import (
     operator_token_of,
     tls_of,
 )
+from fileserver.model.errors import DENIED
 from fileserver.model.queries import GetStatus
 from fileserver.model.status import ServerStatus
 from fileserver.model.users import OPERATOR, USER_BYTES_MAX
@@ -182,6 +183,12 @@ class ClusterAccess:
             self._session = client.session
             try:
                 yield client
+            except DeniedError as error:
+                is_anonymous = signs_in and options.auth is None
+                if error.error == DENIED and is_anonymous and self._local_servers():
+                    advice = f"on a server's machine, put --user {OPERATOR_NAME} before the command"
+                    raise DeniedError(f"{error}; {advice}") from error
+                raise
             finally:
                 # A long command may have adopted a newer login, whose members can be more recent than the session's.
                 if self._members_in_login() == members_at_start:

@@ -201,3 +201,18 @@ def test_a_backup_under_sudo_uses_the_login_of_the_caller(
     done = invoke("fs", "--servers", str(alone), "backup", *into, tmp_path / "backup")
     assert done.returncode == 0, done.stderr
     assert b"2 users" in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("is_local", "is_logged_in", "is_suggested"), [(True, False, True), (True, True, False), (False, False, False)]
+)
+def test_a_refusal_suggests_the_operator_to_whoever_can_read_its_token(
+    alone: Address, anna: Path, monkeypatch: pytest.MonkeyPatch, is_local: bool, is_logged_in: bool, is_suggested: bool
+) -> None:
+    if is_local:
+        monkeypatch.setattr("fileserver.cli.fs_commands.connection.operator_token_of", lambda _address: "token")
+    if not is_logged_in:
+        login_file.remove()
+    done = invoke("fs", "--servers", str(alone), "read", "b/file")
+    assert done.returncode == 2
+    assert ("--user operator" in one_line(done)) == is_suggested
