@@ -99,9 +99,7 @@ def _rivals(rows: Sequence[Row], ours: ServerStatus) -> Iterator[str]:
 def _why_unusable(row: Row) -> str:
     if row.status == ANOTHER_SERVER:
         return "leads to another cluster. Name a server of yours, or log in again."
-    if "certificate" in str(row.status):
-        return f"doesn't answer: {row.status}. Check --ca and --cert, or log in again if the CA was replaced."
-    return f"doesn't answer: {row.status}. Start it, check the network, or log in again if it has a new address."
+    return f"doesn't answer: {row.status}. Start it, check the network, or log in again if its address or CA is new."
 
 
 def _why_silent(member: MemberStatus, rows: Sequence[Row], newest: ServerStatus) -> str:

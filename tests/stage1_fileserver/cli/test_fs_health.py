@@ -201,17 +201,11 @@ def test_a_ca_that_cannot_be_read_is_reported_in_one_line(alone: Address, tmp_pa
     assert one_line(done) == f"--ca: {missing}: No such file or directory"
 
 
-@pytest.mark.parametrize(
-    ("why", "advice"),
-    [
-        ("timed out", "log in again if it has a new address"),
-        ("its certificate isn't signed by a trusted authority", "log in again if the CA was replaced"),
-    ],
-)
-def test_health_says_what_to_do_if_no_server_answers(why: str, advice: str) -> None:
+@pytest.mark.parametrize("why", ["timed out", "its certificate isn't signed by a trusted authority"])
+def test_health_says_what_to_do_if_no_server_answers(why: str) -> None:
     (obstacle,) = verdict(why).obstacles
     assert obstacle.startswith(f"host:1 doesn't answer: {why}. ")
-    assert advice in obstacle
+    assert "log in again if its address or CA is new" in obstacle
 
 
 def test_the_majority_of_digests_is_that_of_all_voters() -> None:
