@@ -38,6 +38,22 @@ def test_a_bug_can_still_be_planted(name):
 @pytest.mark.linux("/proc")
 @pytest.mark.slow
 @pytest.mark.timeout(280)
+def test_a_signal_may_arrive_after_a_revert_has_removed_its_folder(tmp_path):
+    example = [
+        call("set_versioning", status="Enabled"),
+        call("write", way="fs", name="a/b"),
+        call("interrupt", action="revert_folder", folder="a/", how="KILL", delay_ms=5000),
+    ]
+    with World(tmp_path) as world:
+        search = Search(world)
+        assert search.run(example) is None
+        assert search.done == example
+        assert not world.model.tree.has_folder("a/")
+
+
+@pytest.mark.linux("/proc")
+@pytest.mark.slow
+@pytest.mark.timeout(280)
 def test_the_lines_of_an_example_have_the_same_effect_in_a_shell(tmp_path_factory):
     example = [
         call("keep_everything"),

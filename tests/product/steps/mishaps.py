@@ -81,8 +81,14 @@ def interrupt(world, action, folder, how, delay_ms):
         process, output = world.start_fs(*words, pause_seconds=0)
         time.sleep(delay_ms / 1000)
         world.end_program(process, output, how)
-        return world.fs(*words, data=data)
+        result = world.fs(*words, data=data)
+        # Reverting to before a folder existed removes it. If the first run got that far, the second finds nothing.
+        finds_nothing = action == "revert_folder" and "there was no such file or folder" in result.errors
+        if finds_nothing and had_folder and not world.observe(world.here).tree.has_folder(folder):
+            return result._replace(status=0)
+        return result
 
+    had_folder = world.model.tree.has_folder(folder)
     with _detour(world, run_twice):
         _act(world, action, folder=folder)
 
