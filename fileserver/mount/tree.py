@@ -181,7 +181,9 @@ class Tree:
                 except _Outdated:
                     continue
                 except NoSuchFileError:
-                    raise failure(errno.ENOENT) from None
+                    # The kernel's cache may be outdated: another machine can have replaced the file with a directory.
+                    found, _ = await self._existing(name)
+                    raise failure(errno.ENOENT if found == name else errno.EISDIR) from None
                 return
 
     async def remove_directory(self, process: Process, parent: Node, leaf: bytes) -> None:

@@ -11,6 +11,7 @@ from typing import TypeAlias
 import pytest
 
 from fileserver.lab.simulation.programs.mounts import CheckedProcess, Mount
+from fileserver.mount import interface
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 
@@ -222,6 +223,13 @@ class Situations:
         for _ in range(5):
             await self.me.rename(b"b", b"a")
             await self.me.runs((self.me, look), (self.remote, partial(self.remote.rename, b"a", b"b")))
+
+    async def a_file_is_removed_after_another_machine_has_put_a_directory_there(self) -> None:
+        """The kernel may still remember the file, so it passes the call on instead of refusing it."""
+        await self.me.runs((self.remote, partial(self.remote.make, b"f")))
+        file_system = self.me.mount.kernel.file_system
+        with pytest.raises(IsADirectoryError):
+            await file_system.unlink(interface.Process(pid=1, uid=0, gid=0), interface.ROOT, b"f")
 
 
 def play(
