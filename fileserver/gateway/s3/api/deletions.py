@@ -43,6 +43,7 @@ from fileserver.model.commands import (
 from fileserver.model.errors import Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
 from fileserver.model.keeping.kept import NULL_ID, RuleState
+from fileserver.model.queries import GetBucket
 
 _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
@@ -129,6 +130,7 @@ async def delete_object(call: S3Call) -> Response:
     if version_id is not None:
         await versions.require_bucket_or_versions(call, target)
     if version_id is not None and deletion.removes_version(await call.rules(target)):
+        await _require_bucket_admin(call)
         await call.keep_bucket()
         await _remove_version(call, deletion)
         named = {versions.ID_HEADER: version_id}
@@ -190,6 +192,24 @@ async def _note_markers(call: S3Call, deletions: Sequence[_Deletion], commands: 
             deletion.marker_id = version if state is RuleState.KEEPING else NULL_ID
 
 
+async def _require_bucket_admin(call: S3Call) -> None:
+    """Raise DeniedError unless the sender is an admin of the whole bucket. The store only checks the object's name."""
+    await call.sender.upstream.call(GetBucket(call.target.marker))
+
+
+async def _remove_versions(call: S3Call, removals: Sequence[_Deletion]) -> None:
+    """Remove versions one by one, and record the outcome of each."""
+    try:
+        await _require_bucket_admin(call)
+    except DeniedError as error:
+        for each in removals:
+            each.error = translated(error)
+        return
+    await call.keep_bucket()
+    oldest_first = sorted(removals, key=lambda each: each.version_id or 0)  # Or each would become current in turn.
+    await asyncio.gather(*(_record_failure(each, _remove_version(call, each)) for each in oldest_first))
+
+
 async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
     """Remove a version or a delete marker for good. Versions never change, so their conditions can't become false."""
     assert deletion.version_id is not None, "see removes_version"
@@ -224,9 +244,7 @@ async def delete_objects(call: S3Call) -> Response:
     valid = [each for each in deletions if each.error is None and not each.removes_version(rules)]
     removals = [each for each in deletions if each.error is None and each.removes_version(rules)]
     if removals:
-        await call.keep_bucket()
-        removals.sort(key=lambda each: each.version_id or 0)  # Oldest first, or each would become current in turn.
-        await asyncio.gather(*(_record_failure(each, _remove_version(call, each)) for each in removals))
+        await _remove_versions(call, removals)
     try:
         await _delete_allowed(call, valid)
     except (S3Error, ClientError) as error:

@@ -354,6 +354,24 @@ def users(server):
         files.users.remove_all()
 
 
+@pytest.mark.parametrize(("folder", "is_allowed"), [("", True), ("team/", False)])
+def test_removing_a_version_needs_an_admin_of_the_whole_bucket(server, bucket, users, folder, is_allowed):
+    first = bucket.add("team/k", b"one")
+    second = bucket.add("team/k", b"two")
+    users.add("root", admin=[""])
+    users.add("anna", admin=[f"{bucket.name}/{folder}"])
+    with closing(s3_client(server, "anna", users.new_key("anna"))) as s3:
+        anna = Versioned(s3, bucket.name)
+        answer = anna.delete_objects(Delete={"Objects": [{"Key": "team/k", "VersionId": first}]})
+        if is_allowed:
+            assert "Errors" not in answer
+            anna.delete_object(Key="team/k", VersionId=second)
+        else:
+            assert [each["Code"] for each in answer["Errors"]] == ["AccessDenied"]
+            assert error_of(anna.delete_object, Key="team/k", VersionId=second) == "AccessDenied"
+            assert anna.get("team/k", VersionId=first) == b"one"
+
+
 def test_only_an_admin_changes_settings_or_removes_versions(server, bucket, users):
     version = bucket.add("k", b"one")
     users.add("root", admin=[""])
