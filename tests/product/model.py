@@ -148,6 +148,8 @@ class Model:
     """The tree after each change."""
     passing_names: set[str] = attrs.Factory(set)
     """Files that a program may have created and removed between two instants."""
+    expiries: set[tuple[int, str]] = attrs.Factory(set)
+    """The files that have expired, each with the version of the first instant without it."""
     known_since: int | None = None
     """The version from which a rule has kept every instant."""
     permissions: dict[str, tuple[str, str]] = attrs.Factory(dict)
@@ -172,6 +174,15 @@ class Model:
 
     def instant(self, changes_ago: int) -> Instant:
         return self.instants[max(0, len(self.instants) - 1 - changes_ago)]
+
+    def file_before_expiry(self, name: str, then: Instant) -> File | None:
+        """Return a file's last state if its first removal after an instant was an expiry."""
+        file = then.tree.files[name]
+        for instant in self.instants[self.instants.index(then) + 1 :]:
+            if name not in instant.tree.files:
+                return file if (instant.version, name) in self.expiries else None
+            file = instant.tree.files[name]
+        return None
 
     def knows(self, instant: Instant) -> bool:
         return self.known_since is not None and instant.version >= self.known_since

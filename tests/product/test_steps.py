@@ -11,6 +11,22 @@ from tests.product.steps import COMMANDS_WITHOUT_STEP, STEPS, call
 from tests.product.world import World
 from tests.support.clusters import ROOT
 
+RARE_EXAMPLES = {
+    "a signal arrives after a revert has removed its folder": [
+        call("set_versioning", status="Enabled"),
+        call("write", way="fs", name="a/b"),
+        call("interrupt", action="revert_folder", folder="a/", how="KILL", delay_ms=5000),
+    ],
+    "a folder is reverted to before an expiry": [
+        call("keep_everything"),
+        call("write", way="fs", name="a/b"),
+        call("let_expire", name="a/b"),
+        call("revert_folder", folder="a/", age=1, pattern="d"),
+        call("write", way="fs", name="a/b"),
+        call("revert_folder", folder="a/", age=2, pattern=""),
+    ],
+}
+
 
 def commands_in(group, prefix=""):
     context = click.Context(group)
@@ -38,17 +54,13 @@ def test_a_bug_can_still_be_planted(name):
 @pytest.mark.linux("/proc")
 @pytest.mark.slow
 @pytest.mark.timeout(280)
-def test_a_signal_may_arrive_after_a_revert_has_removed_its_folder(tmp_path):
-    example = [
-        call("set_versioning", status="Enabled"),
-        call("write", way="fs", name="a/b"),
-        call("interrupt", action="revert_folder", folder="a/", how="KILL", delay_ms=5000),
-    ]
+@pytest.mark.parametrize("name", RARE_EXAMPLES)
+def test_the_model_agrees_with_the_product_if(name, tmp_path):
+    example = RARE_EXAMPLES[name]
     with World(tmp_path) as world:
         search = Search(world)
         assert search.run(example) is None
         assert search.done == example
-        assert not world.model.tree.has_folder("a/")
 
 
 @pytest.mark.linux("/proc")

@@ -97,6 +97,7 @@ def let_expire(world, name):
         world.note("sleep", 2)
         eventually(lambda: not world.admin(world.here).exists(world.top + name), f"{name} doesn't expire")
         world.expect(result, Intent({name: None}))
+        world.model.expiries.add((world.model.instants[-1].version, name))
 
 
 @step("cas", weight=0.5, name=NAMES, is_current=(True, False))

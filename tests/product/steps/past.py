@@ -97,20 +97,30 @@ def check_revert(world, folder, age, pattern, run):
     then, now = model.instant(age), world.visible
     old = model.seen_by(world.user, then.tree)
     changes = dict.fromkeys(now.data_under(folder))
+    doubtful = set()
     for name, file in old.under(folder).items():
-        if not file.has_lock_mark and not now.has_lock(name):
-            changes[name] = _reverted(model, name, file)
+        if file.has_lock_mark or now.has_lock(name):
+            continue
+        changes[name] = _reverted(model, name, file)
+        expired = model.file_before_expiry(name, then)
+        if expired is None:
+            continue
+        if expired.content == file.content:
+            del changes[name]
+        else:  # The step that changed it may have deleted it first, and then the expiry was that of another file.
+            doubtful.add(name)
     changes = included(changes, folder, pattern)
     same = {name for name, file in now.files.items() if changes.get(name) == file._replace(tags=None)}
     # A lock that `touch` has made permanent still has the version that it had then.
     same |= {name for name in changes if _is_former_lock(old.files.get(name), now.files.get(name))}
-    locked = locked_in_mount(world, changes.keys() - same)
+    locked = locked_in_mount(world, changes.keys() - same - doubtful)
     may_fail = not model.knows(then) or not old.has_folder(folder) or have_clash(old.names() | now.names(), near=folder)
     may_fail |= bool(locked_in_mount(world, changes))  # Equal content may still be another version.
     result = run(world.version_of(then))
     if locked:
         require(result.status, f"revert has succeeded, although a mount has locked {locked}")
-    world.expect(result, Intent({} if locked else changes, may_fail=may_fail, optional=same, may_exceed_quota=True))
+    optional = same | doubtful
+    world.expect(result, Intent({} if locked else changes, may_fail=may_fail, optional=optional, may_exceed_quota=True))
 
 
 @step("versions", name=NAMES)
