@@ -48,6 +48,7 @@ class Site:
         (self.home(machine) / "cluster.json").write_text(json.dumps(document))
 
     def _command(self, line: str) -> list[str]:
+        line = line.replace("sudo quintet-", "bin/")
         line = re.sub(r"bin/(\w+)", lambda match: shlex.join(program_command(match[1])), line)
         line = line.replace("10.0.0.", "127.0.0.").replace(":8080", f":{self.port}")
         line = line.replace("/var/lib/quintet", "state").replace("/backups/", "../")
@@ -220,7 +221,7 @@ def test_versions_rise_across_restores_and_recoveries(site: Site) -> None:
     for _ in range(2):
         shutil.rmtree(state)
         shutil.copytree(site.directory / "survivor", state)
-        site.follow(1, "bin/fileserver recover /var/lib/quintet", "y\n")
+        site.follow(1, "sudo quintet-fileserver recover /var/lib/quintet", "y\n")
         site.start(1)
         write()
         site.kill(1)
