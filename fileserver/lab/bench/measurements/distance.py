@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from itertools import permutations
 from pathlib import Path
 from random import Random
@@ -35,7 +35,7 @@ _HEADER: Final = ("sites", "request", "round trip", "alone, p50", f"{_RATE}/s, p
 
 
 class RequestsFailed(Exception):
-    """Requests have failed, so the latencies would be misleading."""
+    """Requests have failed or avoided the delay, so the latencies would be misleading."""
 
 
 class _PunctualNetwork(ProxyNetwork):
@@ -52,12 +52,14 @@ def measure_distance(directory: Path, count: int, seconds: float, tell: Callable
     ids = range(1, count + 1)
     requests = {"write": prepared(_WRITES), "read": prepared(_READS)}
     rows = []
-    with (
-        closing(_PunctualNetwork(ids, Random(0))) as network,
-        _running(network) as token,
-        closing(Servers(ids, directory, network, library=None, settings={})) as servers,
-    ):
+    with ExitStack() as stack:
+        network = stack.enter_context(closing(_PunctualNetwork(ids, Random(0))))
+        servers = stack.enter_context(closing(Servers(ids, directory, network, library=None, settings={})))
         servers.launch(*ids)
+        # A server whose dial fails tries the address from its peer's handshake, which bypasses the proxy and its delay.
+        # So no handshake may get through until all servers listen.
+        servers.await_statuses(_why_not_listening)
+        token = stack.enter_context(_running(network))
         servers.await_ready()
         _check(generator.fill(_WRITES.at(servers.addresses)))
         for sites, round_trip_us in _ROUND_TRIPS_US.items():
@@ -65,9 +67,18 @@ def measure_distance(directory: Path, count: int, seconds: float, tell: Callable
             delays = dict.fromkeys(permutations(ids, 2), Impairment(delay_us=round_trip_us // 2))
             trio.from_thread.run_sync(network.impose, 0, delays, trio_token=token)
             for case, latencies_us in _measure_cases(servers, requests, seconds):
+                if min(latencies_us) < round_trip_us:
+                    raise RequestsFailed(f"a {case} was faster than a round trip, so it has bypassed the delay")
                 cells = [f"{each / 1000:.1f}" for each in (round_trip_us, *latencies_us)]
                 rows.append((sites, case, *cells))
     return TextTable(f"Latency in ms with {count} servers", _HEADER, tuple(rows), left=2)
+
+
+def _why_not_listening(statuses: Mapping[int, object]) -> str | None:
+    for server_id, status in statuses.items():
+        if not status:
+            return f"server {server_id} doesn't answer"
+    return None
 
 
 @contextmanager
