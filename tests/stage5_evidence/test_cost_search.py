@@ -127,7 +127,8 @@ def test_a_short_search_finds_nothing_new(words: tuple[bytes, ...], setups: Sequ
     search = Search(1, (dict.fromkeys(words) | GRAMMAR).values(), setups, ())
     for finding in search.run(lambda: search.states_count == states_count):
         assert finding.kind == "growth", str(finding)
-        is_eviction = " in LineageTable." in finding.text  # One large change displaces many small ones, in slices.
+        # One large change displaces many small ones, in slices.
+        is_eviction = " in LineageTable." in finding.text or " in _empty_oldest_slot" in finding.text
         assert is_eviction or finding.recipe.steps[-1].split()[0] in PROPORTIONAL, str(finding)
     assert search.states_count == states_count
     assert search.longest_turn()
