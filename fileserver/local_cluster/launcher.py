@@ -41,9 +41,13 @@ def reserve_server(stack: ExitStack, server_id: int) -> ServerConfig:
     return ServerConfig(server_id, **{port: reserve_address(stack) for port in PORTS})
 
 
-def spawn_server(config_file: Path, server_id: int, directory: Path, output: Any, **options: Any) -> Process:
-    """Start ``bin/fileserver``; see `spawn`."""
+def spawn_server(
+    config_file: Path, server_id: int, directory: Path, output: Any, *, listen: str | None = None, **options: Any
+) -> Process:
+    """Start ``bin/fileserver``, with ``--listen`` if a host is given; see `spawn`."""
     arguments = ["--config", str(config_file), "--id", str(server_id), "--dir", str(directory)]
+    if listen is not None:
+        arguments += ["--listen", listen]
     return spawn([*module_command("fileserver.cli.fileserver"), *arguments], output, **options)
 
 

@@ -61,10 +61,9 @@ class Servers(LocalCluster):
 
     def _config_of(self, server: int) -> ClusterConfig:
         """Return the configuration of one server, with the addresses at which it reaches the others."""
-        servers = (
-            each if other == server else attrs.evolve(each, peer=self._network.peer_address((server, other)))
-            for other, each in zip(self.ids, self.config.servers, strict=True)
-        )
+        peers = {other: self._network.peer_address((server, other)) for other in self.ids if other != server}
+        peers[server] = self._network.announced_address(server)
+        servers = (attrs.evolve(each, peer=peers[each.server_id]) for each in self.config.servers)
         return attrs.evolve(self.config, servers=tuple(servers))
 
     # Where things are
@@ -97,8 +96,10 @@ class Servers(LocalCluster):
         self.expected_to_end.discard(server_id)
         notes = self._notes(server_id)
         environment = {**os.environ, **self.controls[server_id].environment()}
+        directory = self.directory_of(server_id)
+        host = self._network.addresses(server_id).peer.host
         with (notes / "output").open("ab") as output, self._network.network_of(server_id):
-            return spawn_server(notes / CONFIG_NAME, server_id, self.directory_of(server_id), output, env=environment)
+            return spawn_server(notes / CONFIG_NAME, server_id, directory, output, listen=host, env=environment)
 
     async def end(self, servers: Sequence[int], number: int) -> list[int]:
         """Send a signal to all of these at once, and return their exit statuses. Raises NotRunning.

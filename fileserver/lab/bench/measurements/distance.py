@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from itertools import permutations
 from pathlib import Path
 from random import Random
@@ -52,14 +52,12 @@ def measure_distance(directory: Path, count: int, seconds: float, tell: Callable
     ids = range(1, count + 1)
     requests = {"write": prepared(_WRITES), "read": prepared(_READS)}
     rows = []
-    with ExitStack() as stack:
-        network = stack.enter_context(closing(_PunctualNetwork(ids, Random(0))))
-        servers = stack.enter_context(closing(Servers(ids, directory, network, library=None, settings={})))
+    with (
+        closing(_PunctualNetwork(ids, Random(0))) as network,
+        _running(network) as token,
+        closing(Servers(ids, directory, network, library=None, settings={})) as servers,
+    ):
         servers.launch(*ids)
-        # A server whose dial fails tries the address from its peer's handshake, which bypasses the proxy and its delay.
-        # So no handshake may get through until all servers listen.
-        servers.await_statuses(_why_not_listening)
-        token = stack.enter_context(_running(network))
         servers.await_ready()
         _check(generator.fill(_WRITES.at(servers.addresses)))
         for sites, round_trip_us in _ROUND_TRIPS_US.items():
@@ -72,13 +70,6 @@ def measure_distance(directory: Path, count: int, seconds: float, tell: Callable
                 cells = [f"{each / 1000:.1f}" for each in (round_trip_us, *latencies_us)]
                 rows.append((sites, case, *cells))
     return TextTable(f"Latency in ms with {count} servers", _HEADER, tuple(rows), left=2)
-
-
-def _why_not_listening(statuses: Mapping[int, object]) -> str | None:
-    for server_id, status in statuses.items():
-        if not status:
-            return f"server {server_id} doesn't answer"
-    return None
 
 
 @contextmanager

@@ -70,6 +70,10 @@ class FaultyNetwork(ABC):
     def peer_address(self, link: Link) -> Address:
         """Return the address at which the first server of a link reaches the second."""
 
+    def announced_address(self, server: int) -> Address:
+        """Return the peer address in a server's own configuration, which it tells the others in handshakes."""
+        return self.addresses(server).peer
+
     @abstractmethod
     def network_of(self, server: int) -> AbstractContextManager[None]:
         """Enter the network of a server in a ``with`` block that starts its process, and must not wait."""

@@ -23,6 +23,8 @@ from fileserver.lab.torture.network.shapes import Link
 from fileserver.local_cluster.launcher import reserve_server
 
 _BACKLOG = 64
+_UNUSED_HOST = "127.0.0.2"
+"""A loopback address on which no server listens."""
 
 
 class ProxyNetwork(FaultyNetwork):
@@ -50,6 +52,14 @@ class ProxyNetwork(FaultyNetwork):
         """See FaultyNetwork."""
         host, port = self._listeners[link].getsockname()
         return Address(host, port)
+
+    def announced_address(self, server: int) -> Address:
+        """Return an address that refuses connections.
+
+        When a dial fails, a server tries the address that its peer has announced. The real one would bypass the proxy,
+        and with it all faults on that link.
+        """
+        return Address(_UNUSED_HOST, self._addresses[server].peer.port)
 
     def network_of(self, server: int) -> AbstractContextManager[None]:
         """See FaultyNetwork."""
