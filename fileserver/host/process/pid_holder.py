@@ -10,7 +10,7 @@ from fileserver.platforms import inspection
 
 
 def holder(path: Path, *, is_thorough: bool = False) -> int | None:
-    """Return the id of the process that holds the file; None if there is none, or it hasn't written its id.
+    """Return the id of the process that holds the file, or None if the file is free or contains no id yet.
 
     On Linux this never locks the file. Elsewhere it tests the lock, but only if a process with that id runs. A
     starting server takes the lock a moment before it erases the old id, which only a thorough check notices there.
