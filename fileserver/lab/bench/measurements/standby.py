@@ -39,11 +39,11 @@ def measure_standby(directory: Path, servers: int, rate: int, seconds: int, size
         rows.append(("copy --delete without differences (target: twice the next)", _timed((*copy, "--delete"), pids)))
         _timed(backup, pids)
         rows.append(("backup --into without changes", _timed(backup, pids)))
-        watch = target.watch(with_content=False)
+        first_copy = stack.enter_context(target.watch("ready", with_content=False))
         follower = stack.enter_context(subprocess.Popen((*copy, "--follow"), stdout=subprocess.DEVNULL))
         stack.callback(follower.terminate)
         source.write("ready", b"")
-        _arrivals(watch, 1)
+        _arrivals(first_copy, 1)
         rows.append(("a touch arrives after (target: 2,000 ms)", f"{_touch_seconds(source, target) * 1000:,.0f} ms"))
         before = [cpu_us([pid]) / 1e6 for pid in (follower.pid, *pids)]
         idle_seconds = min(seconds, 10)
@@ -52,6 +52,7 @@ def measure_standby(directory: Path, servers: int, rate: int, seconds: int, size
             (cpu_us([pid]) / 1e6 - it) / idle_seconds for pid, it in zip((follower.pid, *pids), before, strict=True)
         ]
         rows.append(("idle: the command, then each server (target: 2% each)", ", ".join(f"{it:.1%}" for it in shares)))
+        watch = target.watch("files/", with_content=False)
         arrivals = stack.enter_context(ThreadPoolExecutor()).submit(_arrivals, watch, rate * seconds)
         stack.callback(watch.close)
         started = time.monotonic()
