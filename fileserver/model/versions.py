@@ -28,7 +28,7 @@ from typing import Final
 
 FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0", 7: "0.8.0"}
 """The first release that supports each version."""
-RELEASED_VERSION: Final = 6
+RELEASED_VERSION: Final = 7
 """The highest version that is frozen. By default, a cluster rises no further."""
 UNRELEASED_VARIABLE: Final = "QUINTET_UNRELEASED"
 """The environment variable that lets a server go beyond `RELEASED_VERSION`."""
@@ -37,7 +37,7 @@ PREVIOUS_VERSION: Final = 5
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
 VERSION_7: Final = 7
-"""The open version: no release has it yet, so it is the only one whose behaviour may change."""
+"""Counters, and writes and reverts that preserve the expiry. The clients also work with clusters that lack them."""
 
 # For replaying the logs of older releases with the results that they had.
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2

@@ -218,10 +218,6 @@ class World(ExitStack):
         return self.here.model
 
     @property
-    def is_released_only(self) -> bool:
-        return os.environ["QUINTET_UNRELEASED"] != "1"
-
-    @property
     def visible(self) -> Tree:
         return self.model.seen_by(self.user)
 

@@ -20,7 +20,6 @@ def main(port: int) -> None:
         listener = socket.create_server(("127.0.0.1", port))
     except OSError as error:
         raise click.ClickException(f"{error.strerror}; choose another port with --port") from None
-    os.environ["QUINTET_UNRELEASED"] = "1"  # The rate limit needs cluster version 7, and the data is disposable.
     with listener, testing.cluster(nodes=3) as cluster:
         gunicorn = start_gunicorn(listener, cluster.servers)
         # gunicorn shuts down gracefully only on SIGTERM. The cluster outlives it, so workers can release their locks.

@@ -17,13 +17,6 @@ def _version_of(world, name):
     return Computed(world.admin(world.here).stat(path).version, f"$(version {world.here.name} '{path}')")
 
 
-def _expect_new_feature(world, result, intent):
-    """Check a request that only the open cluster version supports."""
-    if world.is_released_only:
-        intent = Intent(obstacle="the cluster version is too low")
-    world.expect(result, intent)
-
-
 @step("write", opens=True, weight=2, name=NAMES, number=(41, -1, 2**63 - 1))
 def set_counter(world, name, number):
     data = Data(b"%d\n" % number, f"echo {number}")
@@ -42,7 +35,7 @@ def increment(world, way, name, by, seconds):
         world.expect(result, Intent(obstacle=f"{name} is no counter, or would overflow"))
         return
     total = b"%d" % (int(old.content) + by)
-    _expect_new_feature(world, result, Intent({name: old._replace(content=total)}, needs_folder=False))
+    world.expect(result, Intent({name: old._replace(content=total)}, needs_folder=False))
     if result.status == 0 and way != "transaction":
         require(result.output.strip() == total, f"the result is {result.output}, not {total}")
 
@@ -60,7 +53,7 @@ def write_keeping_expiry(world, way, name, size):
     else:
         result = world.via(way, "write_keeping_expiry", path, data=data)
     new = File(data.content, old.expires, is_private=old.is_private and way == "http")
-    _expect_new_feature(world, result, Intent({name: new}, needs_folder=False))
+    world.expect(result, Intent({name: new}, needs_folder=False))
 
 
 @step(weight=2, way=("client", "async"), name=NAMES, seconds=(DAY_SECONDS, 0))
@@ -79,7 +72,7 @@ def touch_version(world, way, name, seconds, is_current):
     result = world.via(way, "touch_version", world.top + name, seconds, version)
     if is_current:
         new = old._replace(expires=seconds > 0)
-        world.expect(result, Intent({name: new}, may_fail=world.is_released_only, needs_folder=False))
+        world.expect(result, Intent({name: new}, needs_folder=False))
     else:
         world.expect(result, Intent(obstacle="the version is wrong"))
 
