@@ -26,7 +26,7 @@ from __future__ import annotations
 
 from typing import Final
 
-FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0", 7: "0.8.0"}
+FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0", 7: "0.8.0", 8: "0.9.0"}
 """The first release that supports each version."""
 RELEASED_VERSION: Final = 7
 """The highest version that is frozen. By default, a cluster rises no further."""
@@ -36,6 +36,8 @@ SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 PREVIOUS_VERSION: Final = 5
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
+VERSION_8: Final = 8
+"""The open version: no release has it yet, so it is the only one whose behaviour may change."""
 VERSION_7: Final = 7
 """Counters, and writes and reverts that preserve the expiry. The clients also work with clusters that lack them."""
 

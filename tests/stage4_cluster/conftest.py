@@ -30,6 +30,7 @@ RELEASES = {
     "0.5.0": "2135a4dd",
     "0.6.0": "1cf38227",
     "0.7.0": "e2a12859",
+    "0.8.0": "98549ffe",
 }
 """The commit of each."""
 
@@ -136,6 +137,12 @@ def release_0_6(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_7(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.7.0, which has cluster version 6."""
     return _checkout_of(RELEASES["0.7.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_8(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.8.0, which has cluster version 7."""
+    return _checkout_of(RELEASES["0.8.0"], tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

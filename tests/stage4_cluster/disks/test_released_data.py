@@ -127,7 +127,7 @@ async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
 
 
 @pytest.mark.parametrize(
-    "release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5", "release_0_6", "release_0_7"]
+    "release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5", "release_0_6", "release_0_7", "release_0_8"]
 )
 async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
@@ -190,7 +190,8 @@ def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
 
 
 @pytest.mark.parametrize(
-    ("release", "backup_format"), [("release_0_4", 3), ("release_0_5", 4), ("release_0_6", 4), ("release_0_7", 4)]
+    ("release", "backup_format"),
+    [("release_0_4", 3), ("release_0_5", 4), ("release_0_6", 4), ("release_0_7", 4), ("release_0_8", 4)],
 )
 async def test_the_kept_versions_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, backup_format: int, request: pytest.FixtureRequest, tmp_path: Path
@@ -231,7 +232,7 @@ async def test_the_kept_versions_of_an_earlier_release_open(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["release_0_5", "release_0_6", "release_0_7"])
+@pytest.mark.parametrize("release", ["release_0_5", "release_0_6", "release_0_7", "release_0_8"])
 async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
