@@ -112,7 +112,7 @@ SCENARIOS = {
     ),
 }
 """By the page, and a piece of text that only one of its blocks has."""
-ELSEWHERE = [("memcached.md", "FailoverCache"), ("s3.md", "import boto3")]
+ELSEWHERE = [("memcached.md", "FailoverCache"), ("memcached.md", "SignedInClient"), ("s3.md", "import boto3")]
 """``memcached/test_memcached_examples.py`` and ``test_s3_recipes.py`` run these."""
 EXAMPLES = [
     (page.name, textwrap.dedent(match[3]))

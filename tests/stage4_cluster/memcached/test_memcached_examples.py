@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.stage4_cluster.memcached.text_client import memcached_port, started
+from tests.stage4_cluster.memcached.text_client import memcached_port, operator, started
 from tests.support.clusters import ROOT, Cluster, MakeCluster
 
 VISITORS = 12
@@ -32,9 +32,9 @@ for visitor in sys.stdin:
 PHP_PAGE = "$_COOKIE['PHPSESSID'] = $argv[1]; %s echo $_SESSION['visits'] = ($_SESSION['visits'] ?? 0) + 1;"
 
 
-def example(language: str, cluster: Cluster) -> str:
-    """Return the manual's block in this language, with the ports of the cluster."""
-    text = (ROOT / "docs/memcached.md").read_text().partition(f"```{language}\n")[2].partition("```")[0]
+def example(language: str, cluster: Cluster, number: int = 1) -> str:
+    """Return one of the manual's blocks in this language, with the ports of the cluster."""
+    text = (ROOT / "docs/memcached.md").read_text().split(f"```{language}\n")[number].partition("```")[0]
     return re.sub(r":828(\d)", lambda match: f":{memcached_port(cluster, int(match[1]) + 1)}", text)
 
 
@@ -49,11 +49,26 @@ def check_sessions(cluster: Cluster, visit: Callable[[int], int]) -> None:
 
 def test_django(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = started(make_cluster, 3)
-    (tmp_path / "settings.py").write_text(f'SECRET_KEY = "test"\n{example("python", cluster)}')
+    check_django(cluster, tmp_path, example("python", cluster))
+
+
+@pytest.mark.slow
+def test_django_with_users(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = started(make_cluster, 3)
+    with operator(cluster) as admin:
+        admin.users.add("root", admin=[""])
+        token = admin.users.add("shop", write=[""])
+        admin.users.remove("anyone")
+    settings = example("python", cluster).replace("deque(Client(", "deque(SignedInClient(")
+    check_django(cluster, tmp_path, settings + example("python", cluster, 2), SHOP_TOKEN=token)
+
+
+def check_django(cluster: Cluster, folder: Path, settings: str, **variables: str) -> None:
+    (folder / "settings.py").write_text(f'SECRET_KEY = "test"\n{settings}')
     with subprocess.Popen(
         [sys.executable, "-c", DJANGO_SITE],
-        cwd=tmp_path,
-        env={**os.environ, "DJANGO_SETTINGS_MODULE": "settings"},
+        cwd=folder,
+        env={**os.environ, "DJANGO_SETTINGS_MODULE": "settings", **variables},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

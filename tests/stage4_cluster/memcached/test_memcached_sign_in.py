@@ -11,7 +11,15 @@ import pytest
 import trio
 
 from fileserver.client import Client
-from tests.stage4_cluster.memcached.text_client import get_reply, memcached_port, set_request, started, text_client
+from tests.stage4_cluster.memcached.text_client import (
+    get_reply,
+    memcached_port,
+    operator,
+    operator_token,
+    set_request,
+    started,
+    text_client,
+)
 from tests.support.clusters import Cluster, MakeCluster
 
 STORED = b"STORED\r\n"
@@ -34,15 +42,6 @@ class Site:
     @property
     def audit_log(self) -> str:
         return (self.cluster.place(1) / "audit.log").read_text()
-
-
-def operator_token(cluster: Cluster, server_id: int = 1) -> bytes:
-    return (cluster.place(server_id) / "operator-token").read_bytes().strip()
-
-
-def operator(cluster: Cluster, server_id: int = 1) -> Client:
-    auth = "operator", operator_token(cluster, server_id).decode()
-    return Client(f"127.0.0.1:{cluster.port(server_id)}", auth=auth)
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 import trio
 
+from fileserver.client import Client
 from tests.support.clusters import Cluster, MakeCluster
 from tests.support.line_client import ANSWER_SECONDS
 
@@ -46,6 +47,15 @@ def started(make_cluster: MakeCluster, nodes: int = 1, **settings: object) -> Cl
     cluster = make_cluster(nodes, **settings)
     trio.run(cluster.start)
     return cluster
+
+
+def operator_token(cluster: Cluster, server_id: int = 1) -> bytes:
+    return (cluster.place(server_id) / "operator-token").read_bytes().strip()
+
+
+def operator(cluster: Cluster, server_id: int = 1) -> Client:
+    auth = "operator", operator_token(cluster, server_id).decode()
+    return Client(f"127.0.0.1:{cluster.port(server_id)}", auth=auth)
 
 
 def set_request(key: bytes, value: bytes, options: bytes = b"") -> bytes:
