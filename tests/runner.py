@@ -109,9 +109,7 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         steps.append(Step("pytest", pytest()))
     if "tests" in wanted:
         steps.append(Step("pytest: full", pytest("--tier=full")))
-    if "thorough" in wanted or "sample" in wanted:
-        steps += thorough_steps(options.workers, pytest_options, None if "thorough" in wanted else number_of_commit())
-    if "product" in wanted:
+    if "product" in wanted:  # It mostly waits, so it comes early, while the steps in the background can use that time.
         search = pytest_command(1, "tests/product/test_product.py", *pytest_options)
         steps.append(Step("pytest: the whole product", search, {"PRODUCT_SECONDS": "180"}))
     if "platforms" in wanted:
@@ -119,6 +117,8 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     elif "sample" in wanted:
         imitation = pytest_command(1, "tests/platforms/test_like_macos.py", *pytest_options)
         steps.append(Step("pytest: the imitation of macOS", imitation))
+    if "thorough" in wanted or "sample" in wanted:
+        steps += thorough_steps(options.workers, pytest_options, None if "thorough" in wanted else number_of_commit())
     if paths := [FOLDERS.get(each, each) for each in options.what if each not in STEPS]:
         steps.append(Step("pytest", pytest(*paths)))
     if "evidence" in wanted or "sample" in wanted:
@@ -138,8 +138,11 @@ def thorough_steps(workers: int, pytest_options: list[str], sample: int | None) 
         return [Step("pytest", pytest("-m", "not evidence", *part, *pytest_options), variables)]
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     modules = ",".join(settings["tool"]["quintet"]["coverage"]["fully_covered"])
+    # These tests never wait, so more workers than cores would only repeat the collection, which coverage slows down.
+    busy_workers = min(workers, os.cpu_count() or 1)
+    measured = pytest_command(busy_workers, "--tier=all", "-m", "covered", "--cov", "--cov-branch", "--cov-report=")
     return [
-        Step("pytest: pure modules", pytest("-m", "covered", "--cov", "--cov-branch", "--cov-report="), THOROUGH),
+        Step("pytest: pure modules", measured, THOROUGH),
         Step("coverage of pure modules", ["coverage", "report", f"--include={modules}", "--fail-under=100"]),
         Step("pytest: everything else", pytest("-m", "not (covered or evidence)", *part), variables),
     ]
