@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from fileserver.client import VersionError
 from tests.support.aged_cluster import FILES, SERVERS, AgedCluster
 from tests.support.clusters import MakeCluster, eventually
 from tests.support.line_client import connected
@@ -94,6 +95,44 @@ async def test_undoing_a_mistake(aged: AgedCluster, server: int, tmp_path: Path)
     aged.fs(server, "purge shop/cache/secret")
     assert aged.run(server, f"fs --user root read shop/cache/secret --at {version}").returncode == 1
     aged.fs(server, "keep shop/cache/ --off")
+
+
+@each_server
+async def test_counters_and_deadlines(aged: AgedCluster, server: int) -> None:
+    counter = f"shop/visits-{server}"
+    with aged.client(server) as client:
+        assert client.increment(counter, 5, expires_in_seconds=5000) == 5
+        first = client.read(counter).version
+        assert aged.fs(server, f"--user root incr {counter} --by -2") == "3\n"
+        with pytest.raises(VersionError):
+            client.touch(counter, 9000, version=first)
+        client.touch(counter, 1000, version=client.read(counter).version)
+        client.write(counter, b"7", keep_expiry=True)
+        client.revert(counter, first)
+    for each in MEMBERS:
+        with aged.client(each) as client:
+            file = client.read(counter)
+        assert file.content == b"5"
+        assert 500 < file.expires_in_seconds <= 1000
+    aged.fs(server, f"--user root rm {counter}")
+
+
+@each_server
+async def test_a_folder_revert_leaves_expired_files_gone(aged: AgedCluster, server: int) -> None:
+    folder = f"shop/sessions-{server}/"
+    with aged.client(server) as client:
+        client.write(f"{folder}deleted", b"x", expires_in_seconds=1000)
+        version = client.write(f"{folder}expired", b"x", expires_in_seconds=1)
+
+        async def has_expired() -> bool:
+            return not client.exists(f"{folder}expired")
+
+        await eventually("the file expires", has_expired)
+        client.delete(f"{folder}deleted")
+        client.revert_all(folder, version)
+        assert not client.exists(f"{folder}expired")
+        assert 500 < client.read(f"{folder}deleted").expires_in_seconds <= 1000
+        client.delete(f"{folder}deleted")
 
 
 @each_server
