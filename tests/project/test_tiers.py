@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+from collections import Counter
 
 import pytest
 
@@ -36,6 +37,7 @@ def test_marked_folder(): pass
 @pytest.mark.quick
 def test_chosen(): pass
 """,
+    "stage4_cluster/test_promised.py": "@pytest.mark.in_every_sample\ndef test_promise(): pass",
     "stage5_evidence/conftest.py": "pytestmark = pytest.mark.evidence",
     "stage5_evidence/test_long.py": f"""
 @pytest.mark.parametrize("number", range({tiers.SAMPLES}))
@@ -55,7 +57,7 @@ def test_always(): pass
     "project/test_last.py": "def test_project(): pass",
 }
 QUICK = ["unmarked", "assigned", "chosen", "project"]
-FULL = [*QUICK, "marked_file", "marked_folder", "short"]
+FULL = [*QUICK, "marked_file", "marked_folder", "promise", "short"]
 EVIDENCE = [f"{name}[{number}]" for name in ("long", "computing") for number in range(tiers.SAMPLES)]
 ALL = [*FULL, "slow_case[1]", *EVIDENCE, "alone", "always", "platform"]
 
@@ -129,7 +131,7 @@ def test_a_marker_that_the_text_does_not_show_is_refused(run, tmp_path):
 
 
 def test_pytest_in_a_folder_runs_all_of_that_folder(run):
-    assert chosen(run, place="tests/stage4_cluster") == ["marked_folder", "chosen"]
+    assert chosen(run, place="tests/stage4_cluster") == ["marked_folder", "chosen", "promise"]
 
 
 def test_all_runs_every_test_once(run):
@@ -143,9 +145,26 @@ def test_consecutive_samples_have_all_of_the_evidence(run):
 
 
 @pytest.mark.slow
-def test_each_sample_has_the_rest_of_the_full_tier_and_one_of_them_has_a_slow_test(run):
-    sampled = [name for number in range(tiers.SAMPLES) for name in chosen_by(run, thorough_steps(1, [], number))]
-    assert sorted(sampled) == sorted([*{*FULL} - {*QUICK, "short"}] * tiers.SAMPLES + ["slow_case[1]"])
+def test_each_sample_has_the_covered_tests_and_one_of_them_has_a_slow_test(run):
+    sampled = Counter(name for number in range(tiers.SAMPLES) for name in chosen_by(run, thorough_steps(1, [], number)))
+    assert sampled.keys() == {"marked_file", "marked_folder", "promise", "slow_case[1]"}
+    assert sampled["marked_file"] == sampled["promise"] == tiers.SAMPLES
+    assert sampled["slow_case[1]"] == 1
+
+
+def test_samples_take_turns_in_skipping_whole_files_of_the_full_tier(run, tmp_path):
+    files = range(2 * tiers.FULL_PARTS)
+    for file in files:
+        text = f"def test_first_{file}(): pass\ndef test_second_{file}(): pass"
+        (tmp_path / f"tests/stage4_cluster/test_{file}.py").write_text(text)
+    skipped = []
+    for number in range(tiers.FULL_PARTS):
+        sample = chosen(run, "--tier=all", f"--sample={number}")
+        assert {"promise", "short"} <= {*sample}
+        assert all((f"first_{file}" in sample) == (f"second_{file}" in sample) for file in files)
+        skipped.append([file for file in files if f"first_{file}" not in sample])
+    assert [len(part) for part in skipped] == [2] * tiers.FULL_PARTS
+    assert sorted(file for part in skipped for file in part) == [*files]
 
 
 def test_a_seed_stands_for_one_order(run):

@@ -20,6 +20,8 @@ from fileserver.store.formats.results import encode_result, unpack_results
 from fileserver.store.invariants.check import check_invariants
 from tests.stage1_fileserver.store.store_commands import decoded, new_store, restored
 
+pytestmark = pytest.mark.in_every_sample
+
 FOLDER = Path(__file__).parent
 RELEASES = sorted(path.stem for path in FOLDER.glob("*.txt"))
 ADVICE = "only the open cluster version may change; see docs/development/releases.md"

@@ -14,6 +14,8 @@ from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED
 from tests.project.released.record import facts
 from tests.support.clusters import ROOT
 
+pytestmark = pytest.mark.in_every_sample
+
 RECORDS = {path.stem: {*path.read_text().splitlines()} for path in sorted(Path(__file__).parent.glob("*.txt"))}
 RELEASED = set().union(*RECORDS.values())
 

@@ -28,6 +28,8 @@ from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import change, connected
 from tests.support.released_data import ARCHIVES, unpack
 
+pytestmark = pytest.mark.in_every_sample
+
 WHENS = (b"before", b"after")
 """Changes are made before a snapshot, and after it."""
 TEST_SECONDS_MAX = 120

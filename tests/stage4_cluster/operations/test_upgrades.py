@@ -16,6 +16,8 @@ from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import connected
 from tests.support.steady_work import more_than, steady_work
 
+pytestmark = pytest.mark.in_every_sample
+
 PREVIOUS_RELEASE, THIS_RELEASE = FIRST_RELEASES[PREVIOUS_VERSION], FIRST_RELEASES[SUPPORTED_VERSION]
 NEW_REQUEST = b"touch new 0\r\n"
 """Needs the newest cluster version on servers that run `WITH_A_NEW_COMMAND`."""
