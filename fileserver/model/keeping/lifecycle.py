@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from fileserver.model.contents import PIECE_BYTES
@@ -53,6 +54,11 @@ class LifecycleRule(NamedTuple):
     def expiry_us(self, created_us: int) -> int:
         """Return the date at which an object expires; 0 if never."""
         return midnight_after(created_us, self.days) if self.days else self.date_us
+
+
+_FIELD_TYPES: Final = [*map(type, LifecycleRule(""))]
+_unsigned_numbers: Final = attrgetter(*(key for key, it in LifecycleRule._field_defaults.items() if it == 0))
+_ENCODER: Final = json.JSONEncoder(separators=(",", ":"))
 
 
 class DueDate(NamedTuple):
@@ -104,7 +110,7 @@ def encode_lifecycle(rules: Iterable[LifecycleRule]) -> bytes:
     """Return a line for each rule."""
     defaults = LifecycleRule._field_defaults
     objects = ({key: it for key, it in rule._asdict().items() if it != defaults.get(key)} for rule in rules)
-    return "".join(json.dumps(each, separators=(",", ":")) + "\n" for each in objects).encode()
+    return "".join(_ENCODER.encode(each) + "\n" for each in objects).encode()
 
 
 def text_bytes(lifecycles: Mapping[Name, Sequence[LifecycleRule]]) -> int:
@@ -125,11 +131,12 @@ def parse_lifecycle(lines: bytes) -> tuple[LifecycleRule, ...]:
 
 
 def _is_valid(rule: LifecycleRule) -> bool:
-    if [*map(type, rule)] != [*map(type, LifecycleRule(""))]:
+    if [*map(type, rule)] != _FIELD_TYPES:
         return False
-    numbers = [each for each in rule._replace(size_above=rule.size_above + 1) if isinstance(each, int)]
+    numbers = (rule.size_above + 1, *_unsigned_numbers(rule))
     return (
-        all(0 <= number <= VERSION_MAX for number in numbers)
+        min(numbers) >= 0
+        and max(numbers) <= VERSION_MAX
         and len(rule.prefix.encode()) <= PATH_BYTES_MAX
         and max(len(rule.id), len(rule.spelling)) <= ID_LENGTH_MAX
     )
