@@ -59,7 +59,9 @@ class Selection:
 
     def leaves_alone(self, name: Name) -> bool:
         """Return whether a name is excluded, or belongs to a file that isn't data."""
-        return self._kind_of(name) is not None or self.relative(name) in self._exclusions
+        if self._kind_of(name) is not None:
+            return True
+        return bool(self._exclusions.patterns) and self.relative(name) in self._exclusions
 
     def has_expiring_files(self) -> bool:
         """Return whether any chosen file has a deadline."""

@@ -134,7 +134,8 @@ async def compare(
     for name in now.changed_since(then):
         if name in unknown or now.leaves_alone(name):
             continue
-        is_doubtful = name.startswith(then.unknown.prefixes) or meant.covers(now.relative(name))
+        is_covered = bool(meant.patterns) and meant.covers(now.relative(name))
+        is_doubtful = is_covered or name.startswith(then.unknown.prefixes)
         if name not in then.names and is_doubtful and not await _was_absent(session, name, version):
             continue
         difference = Difference(name, then.get(name), now.get(name))
