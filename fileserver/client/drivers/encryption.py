@@ -27,10 +27,10 @@ class Encryption:
 
     def wrap(self, connected: socket.socket, server: Address) -> ssl.SSLSocket:
         """Return a socket that takes the place of a connected one. Its handshake checks that this is the server."""
-        if isinstance(self._context, RenewedContext):
-            self._context.renew()
-            self._follow_patching(self._context)
         with self.handshake(connected.close, server):
+            if isinstance(self._context, RenewedContext):
+                self._context.renew()
+                self._follow_patching(self._context)
             name = certified_name(server.host)
             return self._context.wrap_socket(connected, server_hostname=name, do_handshake_on_connect=False)
 
