@@ -380,7 +380,7 @@ class Operations:
         except GoneError as error:
             text = encoded.decode("utf-8", "replace")
             raise NoSuchFileError(f"version {version} of {text} can't be read any more", text) from error
-        if reverted.was_absent and not reverted.exptime:
+        if reverted.was_deleted and not reverted.exptime:
             log_permanent([encoded])
         return reverted.version
 

@@ -12,9 +12,10 @@ from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError
 from fileserver.client.history.cluster_version import can_keep_deadlines
 from fileserver.client.history.past import AnySession
+from fileserver.client.history.removals import find_removals
 from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.kinds import kind_of
 from fileserver.client.session import Download, Upload, expect
@@ -39,7 +40,8 @@ class Reverted(NamedTuple):
     """The result of reverting one file."""
 
     version: int
-    was_absent: bool
+    was_deleted: bool
+    """Whether the user should learn the file's expiry, because a deleted file is back."""
     exptime: int
     """The file's TTL; 0 if it never expires."""
 
@@ -57,6 +59,7 @@ async def revert_version(
     _refuse_held_lock(name, before)
     if not before.version:
         await _refuse_released_lock(session, name, version)
+    loses_ttl = await _loses_ttl(session, name, version, before)
     checks = conditions if if_version is None else (*conditions, Check(name, if_version))
     proposal = Proposal((*checks, Revert(name, version)), is_transaction=bool(checks))
     try:
@@ -68,7 +71,8 @@ async def revert_version(
         with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
             after = expect(Details, await session.call(Info(name))).file
     has_just_expired = bool(before.deadline_us) and not after.deadline_us
-    return Reverted(new_version, was_absent=has_just_expired or not before.version, exptime=after.exptime(0))
+    was_deleted = not before.version or has_just_expired or loses_ttl
+    return Reverted(new_version, was_deleted, exptime=after.exptime(0))
 
 
 def describe_files(names: Sequence[Name]) -> str:
@@ -91,6 +95,17 @@ async def _current(session: AnySession, name: Name) -> File:
         return expect(Details, await session.call(Info(name))).file
     except NoSuchFileError:
         return File(0, 0, 0, b"")
+
+
+async def _loses_ttl(session: AnySession, name: Name, version: int, current: File) -> bool:
+    """Return whether a version was deleted with a TTL, and a permanent file has taken its name since."""
+    if not current.version or current.deadline_us:
+        return False
+    try:
+        removals = await find_removals(session, name, {name: version})
+    except DeniedError:  # The revert itself decides whether it is allowed.
+        return False
+    return name in removals.with_ttl
 
 
 def _refuse_held_lock(name: Name, current: File) -> None:

@@ -323,6 +323,22 @@ def test_no_folder_revert_replaces_a_file_with_its_expired_predecessor(scene, mo
         assert scene.client.exists(scene.b)
 
 
+@pytest.mark.parametrize("way", FILE_REVERTS + FOLDER_REVERTS)
+def test_every_revert_says_when_a_deleted_file_inherits_permanence(scene, way, caplog):
+    scene.client.delete(scene.a)
+    scene.client.write(scene.a, "permanent successor")
+    output = scene.do(way)
+    assert not scene.client.stat(scene.a).expires_in_seconds
+    assert_told_of_permanence(output, caplog)
+
+
+def test_reverting_a_successor_to_its_own_version_says_nothing_of_expiry(scene):
+    scene.client.delete(scene.a)
+    version = scene.client.write(scene.a, "permanent successor")
+    scene.client.write(scene.a, "mistake")
+    assert "expir" not in scene.do(f"fs revert {scene.a} --version {version}")
+
+
 def test_a_folder_revert_says_when_a_deleted_file_inherits_permanence(scene):
     scene.old = scene.client.write(scene.a, "token", expires_in_seconds=1000)
     scene.client.delete(scene.a)

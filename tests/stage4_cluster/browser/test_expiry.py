@@ -124,6 +124,19 @@ def test_a_restored_file_is_not_silently_permanent(page: Page, client: Client, w
     assert ttl(web, "token") > 3000
 
 
+def test_a_file_that_replaces_its_permanent_successor_is_not_silently_permanent(
+    page: Page, client: Client, is_version_6: bool
+) -> None:
+    if is_version_6:
+        pytest.skip("deletions record no TTL before cluster version 7")
+    client.keep("reused")
+    client.write("reused", "secret", expires_in_seconds=100)
+    client.delete("reused")
+    client.write("reused", "successor")
+    restore_oldest_version(page, "reused")
+    expect_notice(page, "It has no expiry")
+
+
 def test_locks_are_not_brought_back(page: Page, client: Client, web: Web) -> None:
     client.write("jobs/data", "x", expires_in_seconds=100)
     for name in ("jobs/lock", "single-lock"):

@@ -157,7 +157,7 @@ def _revert_file(client: Client, name: bytes, at: int, *, respects_locks: bool) 
 
 def _report_file(name: bytes, reverted: Reverted) -> None:
     print(reverted.version)
-    if not reverted.was_absent:
+    if not reverted.was_deleted:
         return
     if reverted.exptime:
         warn(f"{_shown(name)} expires in {reverted.exptime:,} s; use touch to change that")

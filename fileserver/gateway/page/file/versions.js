@@ -183,7 +183,7 @@ export class Versions {
       const reverted = await kept.revert(this.#path, change.version, present);
       if (reverted === null) throw new Error("The content of this version is no longer kept.");
       const text = `${shownPath(this.#path)} is as it was in version ${change.version}`;
-      if (present === null) notifyRestored(this.#page, this.#path, text, reverted.hasExpiry);
+      if (present === null || reverted.isBackPermanent) notifyRestored(this.#page, this.#path, text, reverted.hasExpiry);
       else notify(text);
     });
   }

@@ -127,7 +127,8 @@ export class Kept {
   /**
    * Bring back a version of a file if it still has the `present` one, or with null doesn't exist.
    *
-   * @returns `{hasExpiry}`; null if neither a rule nor the history still has the version
+   * @returns `{hasExpiry}`, and `isBackPermanent` if a deleted file is back without one; null if neither a rule nor the
+   *   history still has the version
    * @throws {Conflict}
    */
   async revert(path, version, present) {
@@ -135,7 +136,8 @@ export class Kept {
       headers: this.#files.headers(present),
       accept: [404, 412],
     });
-    if (ok) return { hasExpiry: Number(headers.get("Expires-In")) > 0 };
+    const expiresIn = headers.get("Expires-In");
+    if (ok) return { hasExpiry: Number(expiresIn) > 0, isBackPermanent: expiresIn === "0" };
     if (status === 404) return null;
     // A first try may have succeeded although its answer got lost.
     const content = await this.#files.readBlob(path, version);

@@ -105,7 +105,7 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
         why = f"version {version} of this file can't be read; /versions/<path> lists the versions that can"
         raise Problem(HTTPStatus.NOT_FOUND, why) from None
     headers = {"ETag": f'"{reverted.version}"'}
-    if reverted.exptime or reverted.was_absent:  # 0 tells the caller that a deleted file is back without an expiry.
+    if reverted.exptime or reverted.was_deleted:  # 0 tells the caller that a deleted file is back without an expiry.
         headers["Expires-In"] = str(reverted.exptime)
     return Response(HTTPStatus.NO_CONTENT, headers)
 
