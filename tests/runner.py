@@ -115,7 +115,8 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     if "platforms" in wanted:
         steps.append(Step("pytest: other platforms", pytest("tests/platforms")))
     elif "sample" in wanted:
-        imitation = pytest_command(1, "tests/platforms/test_like_macos.py", *pytest_options)
+        files = ("tests/platforms/test_like_macos.py", "tests/platforms/test_macos_calls.py")
+        imitation = pytest_command(1, *files, *pytest_options)
         steps.append(Step("pytest: the imitation of macOS", imitation))
     if "thorough" in wanted or "sample" in wanted:
         steps += thorough_steps(options.workers, pytest_options, None if "thorough" in wanted else number_of_commit())
