@@ -35,10 +35,12 @@ def invoke(name: str, *arguments: str | Path, content: bytes = b"") -> subproces
     return subprocess.CompletedProcess([name, *command], done.exit_code, done.stdout_bytes, done.stderr_bytes)
 
 
-def program(name: str, *arguments: str | Path, content: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+def program(
+    name: str, *arguments: str | Path, content: bytes = b"", seconds_max: float = 60
+) -> subprocess.CompletedProcess[bytes]:
     """Run a program as a process."""
     command = [sys.executable, "-m", "fileserver.cli", name, *map(str, arguments)]
-    return subprocess.run(command, input=content, capture_output=True, check=False, timeout=60)
+    return subprocess.run(command, input=content, capture_output=True, check=False, timeout=seconds_max)
 
 
 def redirected(redirection: str, module: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:

@@ -45,7 +45,7 @@ class InProcessServer:
             self._service.turn()
             turns_us.append(processor_us() - began_us)
             if not may_fail:
-                _check(b"".join(output.next_buffers()))
+                _check(b"".join(output.buffers))
             output.sent(output.unsent_bytes)
             began_us = processor_us()
         return CpuTime(sum(turns_us), max(turns_us, default=0))

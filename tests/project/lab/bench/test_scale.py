@@ -8,12 +8,18 @@ from fileserver.local_cluster.launcher import NotReady
 from tests.support.programs import program
 
 
+@pytest.mark.linux("/proc")
+@pytest.mark.timeout(280)
 @pytest.mark.parametrize("case", case_names())
-def test_each_case_reports_figures_at_a_small_size(case):
-    done = program("bench", "scale", "--case", case, "--fraction", "0.002")
+def test_each_case_runs_at_a_small_size_and_loses_no_file(case, monkeypatch):
+    """Targets for time and memory mean nothing at this size, so those may be missed."""
+    monkeypatch.setenv("COLUMNS", "200")
+    done = program("bench", "scale", "--case", case, "--fraction", "0.002", seconds_max=240)
     assert done.returncode == 0, done.stderr
-    verdicts = [line.split()[-1] for line in done.stdout.decode().splitlines() if line.strip()]
-    assert {"ok", "NOT"} & {*verdicts}, done.stdout
+    lines = [line.strip() for line in done.stdout.decode().splitlines()]
+    rows = [line for line in lines if line.endswith((" ok", " NOT"))]
+    assert rows, done.stdout
+    assert not [row for row in rows if row.endswith("NOT") and ("stored" in row or "read back" in row)]
 
 
 def test_a_failed_request_is_not_timed():
