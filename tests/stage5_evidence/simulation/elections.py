@@ -7,6 +7,8 @@ simulated, so the results are the same on every machine.
 import statistics
 from contextlib import contextmanager
 
+import click
+
 from fileserver.lab.simulation.cluster.network import LinkQuality
 from statemachine.interface.options import Options
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
@@ -65,12 +67,13 @@ def elections_under_loss(round_trip_ms, loss, minutes):
 
 
 def main():
-    print("| round trip | `election_timeout_ms` | median | 90th percentile |\n|---|---|--:|--:|")
+    click.echo("| round trip | `election_timeout_ms` | median | 90th percentile |\n|---|---|--:|--:|")
     for round_trip_ms, timeout_ms in ROWS:
         seconds = [seconds_to_replace_the_leader(seed, round_trip_ms, timeout_ms) for seed in range(FAILURES)]
         median, slow = statistics.median(seconds), statistics.quantiles(seconds, n=10)[-1]
-        print(f"| {round_trip_ms} ms | {[*timeout_ms]} | {median:.1f} s | {slow:.1f} s |")
-    print(f"\nelections in ten minutes at 300 ms, with 1% of the messages lost: {elections_under_loss(300, 0.01, 10)}")
+        click.echo(f"| {round_trip_ms} ms | {[*timeout_ms]} | {median:.1f} s | {slow:.1f} s |")
+    elections = elections_under_loss(round_trip_ms=300, loss=0.01, minutes=10)
+    click.echo(f"\nelections in ten minutes at 300 ms, with 1% of the messages lost: {elections}")
 
 
 if __name__ == "__main__":
