@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+import gc
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
 from itertools import count
 from typing import Final
 
@@ -15,7 +18,7 @@ from fileserver.store.commands.changes import Changes
 from fileserver.store.queries.due import Due
 from fileserver.store.store import Store
 from tests.stage5_evidence.fuzzing.cli import main
-from tests.stage5_evidence.fuzzing.costs import checks, meter
+from tests.stage5_evidence.fuzzing.costs import checks, gateway, meter
 from tests.stage5_evidence.fuzzing.costs.recipes import Recipe
 from tests.stage5_evidence.fuzzing.costs.search import Search, Steps
 from tests.stage5_evidence.fuzzing.costs.subject import Subject
@@ -123,6 +126,30 @@ def test_an_experiment_ends_at_its_limit(monkeypatch: pytest.MonkeyPatch, limit:
     monkeypatch.setattr(meter, limit, -(1 << 30))
     with pytest.raises(meter.TooCostly, match=unit):
         checks.work_of(Recipe.parse("N=50000; N* write d/{n} <1>; list"))
+
+
+def test_a_task_that_never_wakes_up_does_not_hang_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gateway, "CLOSING_SECONDS", 0.1)
+    tasks = []
+
+    async def ignore_cancellation() -> None:
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        await asyncio.Event().wait()
+
+    def cut_off(turn: Callable[[], object]) -> None:
+        is_first = not tasks
+        if is_first:
+            tasks.append(asyncio.create_task(ignore_cancellation()))
+        turn()
+        if is_first:
+            raise meter.TooCostly
+
+    with pytest.raises(meter.TooCostly), closing(gateway.Gateway(b"", lambda: 0, cut_off)) as interrupted:
+        interrupted.open("http")
+    assert not tasks.pop().done()
+    del interrupted
+    gc.collect()  # asyncio logs the abandoned task when it is collected, which mustn't happen during another test.
 
 
 PROPORTIONAL: Final = {"versions", "all-versions", "instant", "past", "revert-all"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Final
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
@@ -18,6 +18,7 @@ from tests.stage5_evidence.fuzzing.costs.web import WebRequest
 
 _PATIENCE_SECONDS: Final = 300
 """The timeouts follow the machine's clock, so they must not matter on a busy one."""
+CLOSING_SECONDS: Final = 10
 _CONFIG: Final = ClusterConfig(
     cluster="costs",
     servers=(ServerConfig(1, *(Address("127.0.0.1", port) for port in (1, 2, 3))),),
@@ -100,8 +101,11 @@ class Gateway:
         return self._runner.get_loop().run_until_complete(asyncio.wait_for(self._answer(request), _PATIENCE_SECONDS))
 
     def close(self) -> None:
-        """End all tasks."""
-        self._runner.close()
+        """Cancel all tasks. Wait only briefly, since one may never wake up if `TooCostly` has interrupted asyncio."""
+        loop = self._runner.get_loop()
+        loop.call_later(CLOSING_SECONDS, loop.stop)
+        with suppress(RuntimeError):
+            self._runner.close()
 
     async def _connect(self, _address: str, user: bytes) -> Pipe:
         self.pipes.append(pipe := Pipe(user))
