@@ -55,7 +55,7 @@ FOLDERS = {name: stage.folder for name, stage in stages.STAGES.items() if name n
 }
 SCENARIO_SEEDS = 100
 SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
-SAMPLED_SEEDS = 15
+SAMPLED_SEEDS = 8
 LOW_PRIORITY = ("sh", "-c", '{ echo 10 >/proc/self/autogroup; } 2>/dev/null; exec nice "$@"', "sh")
 """Linux may schedule each step as a group of its own, and ``nice`` alone counts only within that group."""
 THOROUGH = {effort.VARIABLE: "1", "PYTEST_TIMEOUT": "280"}

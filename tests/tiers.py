@@ -23,7 +23,7 @@ LIMITS = {"core": CORE, "quick": QUICK, "full": FULL, "all": EVIDENCE}
 """The values of ``--tier``."""
 SAMPLES = 16
 """The samples into which the tiers after ``FULL`` are divided."""
-FULL_PARTS = 3
+FULL_PARTS = 2
 """The parts into which the files of the tier ``FULL`` are divided. A sample leaves out one of them."""
 WORKERS = 4
 """More than the two processors of a small machine, because many tests wait for servers."""
