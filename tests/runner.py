@@ -109,7 +109,8 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         steps.append(Step("pytest", pytest()))
     if "tests" in wanted:
         steps.append(Step("pytest: full", pytest("--tier=full")))
-    if "product" in wanted:  # It mostly waits, so it comes early, while the steps in the background can use that time.
+    # The product test mostly waits, so it comes early, while the steps in the background can use that time.
+    if "product" in wanted:
         search = pytest_command(1, "tests/product/test_product.py", *pytest_options)
         steps.append(Step("pytest: the whole product", search, {"PRODUCT_SECONDS": "180"}))
     if "platforms" in wanted:
@@ -139,7 +140,7 @@ def thorough_steps(workers: int, pytest_options: list[str], sample: int | None) 
         return [Step("pytest", pytest("-m", "not evidence", *part, *pytest_options), variables)]
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     modules = ",".join(settings["tool"]["quintet"]["coverage"]["fully_covered"])
-    # These tests never wait, so more workers than cores would only repeat the collection, which coverage slows down.
+    # The covered tests never wait, so extra workers would only repeat the collection, which coverage slows down.
     busy_workers = min(workers, os.cpu_count() or 1)
     measured = pytest_command(busy_workers, "--tier=all", "-m", "covered", "--cov", "--cov-branch", "--cov-report=")
     return [
