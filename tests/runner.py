@@ -41,7 +41,7 @@ STEPS = {
     "evidence": "installation, simulation, fault injection, fuzzing and the lab's own tests",
     "platforms": "Windows Python under Wine, an ARM server under qemu, and an imitation of macOS",
     "product": "three minutes of random steps on real programs and servers",
-    "sample": "what CI adds to the default tests: coverage, and a choice of longer tests that depends on the commit",
+    "sample": "what CI adds to the default tests: the full tier, coverage, and slower tests chosen by the commit",
 }
 COMBINED = {
     "full": ("lint", "types", "tests"),

@@ -23,8 +23,6 @@ LIMITS = {"core": CORE, "quick": QUICK, "full": FULL, "all": EVIDENCE}
 """The values of ``--tier``."""
 SAMPLES = 16
 """The samples into which the tiers after ``FULL`` are divided."""
-FULL_PARTS = 2
-"""The parts into which the files of the tier ``FULL`` are divided. A sample leaves out one of them."""
 WORKERS = 4
 """More than the two processors of a small machine, because many tests wait for servers."""
 _TESTS = Path(__file__).resolve().parent
@@ -41,8 +39,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--sample",
         type=int,
         metavar="NUMBER",
-        help=f"skip the quick tests and one in {FULL_PARTS} files of the tier full, "
-        f"and run one in {SAMPLES} of the slow tests and the evidence; numbers take turns",
+        help=f"skip the quick tests, and run one in {SAMPLES} of the slow tests and the evidence; numbers take turns",
     )
     group.addoption("--shuffle", type=int, metavar="SEED", help="run the files, and their tests, in random order")
 
@@ -149,15 +146,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def _outside_of_sample(items: list[pytest.Item], sample: int) -> set[pytest.Item]:
     """Return the tests that a sample skips. Neighbours cost about the same, so counting off gives even samples."""
-    left_out = {item for item in items if tier_of(item) <= QUICK}  # CI has just run them.
-    optional = [item for item in items if not item.get_closest_marker("in_every_sample")]
-    long = [item for item in optional if tier_of(item) > FULL]
-    left_out |= {item for number, item in enumerate(long) if (number - sample) % SAMPLES}
-    # The short simulations among the evidence always run. The others are skipped by file, as they may share a cluster.
-    medium = [item for item in optional if tier_of(item) == FULL and not item.get_closest_marker("evidence")]
-    files = [*dict.fromkeys(item.path for item in medium)]
-    skipped_files = {*files[sample % FULL_PARTS :: FULL_PARTS]}
-    return left_out | {item for item in medium if item.path in skipped_files}
+    quick = {item for item in items if tier_of(item) <= QUICK}  # CI has just run them.
+    rotating = [item for item in items if tier_of(item) > FULL and not item.get_closest_marker("in_every_sample")]
+    return quick | {item for number, item in enumerate(rotating) if (number - sample) % SAMPLES}
 
 
 def _shuffled(items: list[pytest.Item], dice: random.Random) -> list[pytest.Item]:

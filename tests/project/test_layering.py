@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.full, pytest.mark.in_every_sample]
+pytestmark = pytest.mark.full
 
 ROOT = Path(__file__).resolve().parents[2]
 LAYERS = ("statemachine", "raftnode", "fileserver")

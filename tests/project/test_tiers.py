@@ -148,23 +148,18 @@ def test_consecutive_samples_have_all_of_the_evidence(run):
 def test_each_sample_has_the_covered_tests_and_one_of_them_has_a_slow_test(run):
     sampled = Counter(name for number in range(tiers.SAMPLES) for name in chosen_by(run, thorough_steps(1, [], number)))
     assert sampled.keys() == {"marked_file", "marked_folder", "promise", "slow_case[1]"}
-    assert sampled["marked_file"] == sampled["promise"] == tiers.SAMPLES
+    assert sampled["marked_file"] == sampled["marked_folder"] == sampled["promise"] == tiers.SAMPLES
     assert sampled["slow_case[1]"] == 1
 
 
-def test_samples_take_turns_in_skipping_whole_files_of_the_full_tier(run, tmp_path):
-    files = range(2 * tiers.FULL_PARTS)
-    for file in files:
-        text = f"def test_first_{file}(): pass\ndef test_second_{file}(): pass"
-        (tmp_path / f"tests/stage4_cluster/test_{file}.py").write_text(text)
-    skipped = []
-    for number in range(tiers.FULL_PARTS):
-        sample = chosen(run, "--tier=all", f"--sample={number}")
-        assert {"promise", "short"} <= {*sample}
-        assert all((f"first_{file}" in sample) == (f"second_{file}" in sample) for file in files)
-        skipped.append([file for file in files if f"first_{file}" not in sample])
-    assert [len(part) for part in skipped] == [2] * tiers.FULL_PARTS
-    assert sorted(file for part in skipped for file in part) == [*files]
+@pytest.mark.parametrize("commit", [0, 1])
+def test_ci_runs_the_whole_full_tier_for_every_commit(run, monkeypatch, commit):
+    monkeypatch.setattr("tests.runner.number_of_commit", lambda: commit)
+    commands = re.findall(r"(?m)^bin/test (.*) \|\| status=1$", (ROOT / ".ci/run").read_text())
+    steps = [step for command in commands for step in steps_for(*parse(command.split()))]
+    # The small checkout lacks the files that some steps name.
+    by_marker = [step for step in steps if not any(word.endswith(".py") for word in step.command)]
+    assert {*FULL} <= {*chosen_by(run, by_marker)}
 
 
 def test_a_seed_stands_for_one_order(run):

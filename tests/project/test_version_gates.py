@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.model import versions
 
-pytestmark = [pytest.mark.full, pytest.mark.in_every_sample]
+pytestmark = pytest.mark.full
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = {
