@@ -204,7 +204,7 @@ def restore(client: Client, place: Place, progress: Progress, *, salvages: bool 
 def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
     backup = _check(source)
     settings = backup.settings
-    if backup.has_origins or settings.rule_set or settings.rows or settings.has_new_users:
+    if backup.has_origins or settings.rule_set or settings.rows or settings.has_keys_or_backup_users:
         _require_upgraded(client)
     limit_bytes = status_of(client).max_file_bytes
     if limit_bytes and backup.tally.needed_file_bytes > limit_bytes:

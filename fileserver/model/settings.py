@@ -27,7 +27,7 @@ from fileserver.model.users import (
     USER_BYTES_MAX,
     OldSecret,
     User,
-    has_new_settings,
+    grants_backups,
 )
 from fileserver.model.values import frozen
 
@@ -86,9 +86,9 @@ class ClusterSettings:
         return cls(settings, quotas, keys=keys, old_secrets=old_secrets, dates=dates)
 
     @property
-    def has_new_users(self) -> bool:
-        """Whether restoring the users needs cluster version 4."""
-        return bool(self.keys or self.old_secrets) or any(map(has_new_settings, self.users.values()))
+    def has_keys_or_backup_users(self) -> bool:
+        """Whether there are S3 keys, overlapping secrets, or users with a permission to make backups."""
+        return bool(self.keys or self.old_secrets) or any(map(grants_backups, self.users.values()))
 
     @classmethod
     def parse(cls, text: bytes) -> ClusterSettings:

@@ -183,8 +183,8 @@ class Settings:
         return cls(token, tuple(permissions) or None, requests_per_second)
 
 
-def has_new_settings(text: bytes) -> bool:
-    """Return whether a user's settings have a line that needs cluster version 4."""
+def grants_backups(text: bytes) -> bool:
+    """Return whether a user's settings include a permission to make backups."""
     return any(line.partition(b" ")[0] in BACKUP_LEVELS for line in text.splitlines())
 
 

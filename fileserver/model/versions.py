@@ -1,25 +1,11 @@
-"""The cluster versions that this release knows (:mod:`raftnode.versions`), and what each has added.
+"""The cluster versions that this release knows (:mod:`raftnode.versions`), and the behaviour that each introduced.
 
 All servers have to apply an entry in the same way. So a new command, a new format, and any change to what an existing
 command does need a new version, and must not be used before ``Store.cluster_version`` has reached it.
 
-=======  ==========================================================================================================
-version  what is new
-=======  ==========================================================================================================
-1        everything in release 0.2.0
-2        batches of typed proposals; the command `ReportDigest`; clients without any permission can't commit empty
-         transactions; an import accepts files with any version below the store's; the history records
-         where transactions end, for `subscribe`, and keeps replaced content; dates, attributes and long names;
-         `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads; blobs;
-         `ForgetContent`
-3        the history has a budget for large content, to which `ForgetContent` is limited; `ForgetDeleted`; limits for
-         the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
-         snapshots have large files in columns; stagings have deadlines; `StageBlob`, and batches that name blobs;
-         quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`;
-         `CheckTags`; `AddKey`; batches have puts in columns, and the history has them in rows of plain writes;
-         files have identities; `CheckIdentity`; `SetAttributes`; leases and locks
-later    the commands that are declared with it, and whatever asks for its constant, such as `VERSION_4`
-=======  ==========================================================================================================
+A command declares its own version, in :mod:`fileserver.model.commands`. Every other change has a constant here, which
+is named after the behaviour and ends in ``_SINCE``. Those of released versions never change, because old logs must
+replay with the results that they had.
 """
 
 from __future__ import annotations
@@ -36,25 +22,111 @@ SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 PREVIOUS_VERSION: Final = 5
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
-VERSION_8: Final = 8
-"""The open version: no release has it yet, so it is the only one whose behaviour may change."""
-VERSION_7: Final = 7
-"""Counters, and writes and reverts that preserve the expiry. The clients also work with clusters that lack them."""
+# Version 2
 
-# For replaying the logs of older releases with the results that they had.
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
+"""Clients without any permission can't commit empty transactions."""
 REAL_FILES_SINCE: Final = 2
 """Files have dates, attributes and long names."""
 BLOBS_SINCE: Final = 2
 """Large content is in blobs, which snapshots only refer to."""
 RECENT_IMPORTS_SINCE: Final = 2
 """An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""
+
+# Version 3
+
 BOUNDED_WORK_SINCE: Final = 3
+"""The pieces of a file and the work of a proposal are limited."""
 ORIGINS_SINCE: Final = 3
 """Files keep their identities, and have the dates of their renames."""
 EDITS_SINCE: Final = 3
+"""Files can be edited in place."""
 STAGING_DEADLINES_SINCE: Final = 3
+"""Abandoned stagings expire."""
 UNUSED_BYTES_COUNT_SINCE: Final = 3
 """Quotas count whole blobs, also if a file or an upload has only a range of one."""
-VERSION_4: Final = 4
-VERSION_5: Final = 5
+
+# Version 4
+
+BACKUP_USERS_SINCE: Final = 4
+"""Users can have a permission to make backups, and a restore includes S3 keys and overlapping secrets."""
+COMPACTION_SKIPS_SMALL_FILES_SINCE: Final = 4
+"""A compaction leaves a file alone that has become small since it was read."""
+DATE_TABLE_SINCE: Final = 4
+"""The date of a batch goes through the date table, which tracks doubtful dates."""
+FOLDER_ADMIN_LIMITS_SINCE: Final = 4
+"""Folder admins can add only a limited amount of users and rules."""
+FOLDER_REVERTS_SKIP_LOCKS_SINCE: Final = 4
+"""A folder revert leaves lock files out."""
+HISTORY_DETAILS_SINCE: Final = 4
+"""The history records the dates and attributes of replaced files."""
+HOLES_SINCE: Final = 4
+"""Long runs of zeros are stored as holes."""
+KEPT_RENAMES_SINCE: Final = 4
+"""Kept versions recognize a rename, and don't charge its content twice."""
+KEPT_TAGS_NEED_ADMIN_SINCE: Final = 4
+"""Only an admin can change the attributes of a kept version."""
+LIFECYCLES_EXTEND_UPLOADS_SINCE: Final = 4
+"""An idle multipart upload stays until the date on which a lifecycle rule aborts it."""
+METERED_WORK_SINCE: Final = 4
+"""All work and memory of a proposal count against its budget."""
+PURGES_ERASE_SINCE: Final = 4
+"""A purge also erases versions from the history and from the servers' disks."""
+QUOTA_DIGESTS_SINCE: Final = 4
+"""The digest covers quotas by their hash, and not by the text of their limits."""
+RANGE_REBUILDS_SINCE: Final = 4
+"""Copying a range of an old version rebuilds only that range."""
+RESTORES_REPLACE_LIFECYCLES_SINCE: Final = 4
+"""A restore replaces a bucket's lifecycle rules, and restarts their days."""
+RESUMABLE_LEASES_SINCE: Final = 4
+"""An expired lease can be resumed, with the locks that nobody has taken since."""
+ROPE_PARTS_SINCE: Final = 4
+"""Snapshots split files with many pieces into parts."""
+RULE_GAPS_SINCE: Final = 4
+"""Retention rules record the versions that the store has skipped."""
+SEALED_PARTS_SINCE: Final = 4
+"""Small parts of multipart uploads go into blobs once they use too much memory."""
+SNAPSHOT_COLUMNS_SINCE: Final = 4
+"""Snapshots store their tables in columns."""
+STRANGERS_FORGOTTEN_SINCE: Final = 4
+"""No error of a client without any permission is remembered for retries."""
+UNBROKEN_IMPORTS_SINCE: Final = 4
+"""An imported version can be marked as the direct predecessor of the next one."""
+
+# Version 5
+
+AUDITED_SETTINGS_SINCE: Final = 5
+"""Changes of users, quotas and rules are reported to the audit log as they are applied."""
+BULK_PRUNING_SINCE: Final = 5
+"""One command prunes many kept versions."""
+DECEPTIVE_NAMES_REFUSED_SINCE: Final = 5
+"""A new user can't have a deceptive name."""
+ERASURE_CHARGED_SINCE: Final = 5
+"""Searching the history for purged versions counts against the proposal's budget."""
+FOLDER_REVERTS_CHECK_LOCKS_SINCE: Final = 5
+"""A folder revert skips held lock files, and is refused if a file is locked."""
+LIFECYCLES_SPARE_LOCKS_SINCE: Final = 5
+"""Lifecycle rules don't delete a lock that is held."""
+PROPOSAL_ADDRESSES_SINCE: Final = 5
+"""A proposal can carry its client's address, for the audit log."""
+PROTECTED_RATE_LIMITS_SINCE: Final = 5
+"""Folder admins can't get around a rate limit by changing or removing users."""
+RESUME_CHECKS_WAL_SINCE: Final = 5
+"""A resumed lease doesn't regain a database whose write-ahead log has changed."""
+RULE_SHARES_SINCE: Final = 5
+"""Each top-level folder has a limited share of the rules."""
+SECRET_DATES_SINCE: Final = 5
+"""Users record when each secret was set."""
+
+# Version 7
+
+FILE_REVERTS_SPARE_LOCKS_SINCE: Final = 7
+"""Reverting a single file neither replaces a held lock nor revives a released one."""
+KEEP_TTL_SINCE: Final = 7
+"""A write can preserve the deadline, and a touch can name a version."""
+REVERTS_KEEP_EXPIRY_SINCE: Final = 7
+"""Every way to bring back a version preserves the expiry."""
+TOMBSTONE_TTL_SINCE: Final = 7
+"""A tombstone records the TTL of its file, and whether the file expired."""
+
+# Version 8 is open: no release has it yet, so it is the only one whose behaviour may change.

@@ -40,8 +40,8 @@ NEW_BYTES_MAX: Final = 128 << 20
 """The budget of a proposal. A transaction can copy one piece with each of its commands."""
 BATCH_STEPS_MAX: Final = 1_000_000
 UNCONFIRMED_BYTES_MAX: Final = 64 << 20
-_VERSION_3_STEPS_MAX: Final = 500_000
-_VERSION_3_LIGHT_STEPS_MAX: Final = 100
+_LEGACY_STEPS_MAX: Final = 500_000
+_LEGACY_LIGHT_STEPS_MAX: Final = 100
 
 
 def finish(work: Work[T]) -> T:
@@ -71,16 +71,16 @@ class Meter:
     """The work between two pauses, which takes a few milliseconds."""
     is_enforced: bool = False
     """False before cluster version 4."""
-    _version_3_steps: int = 0
-    _version_3_batch_steps: int = 0
+    _legacy_steps: int = 0
+    _legacy_batch_steps: int = 0
 
     def begin_batch(self) -> None:
         """Renew the budget of a batch."""
-        self.batch_steps = self._version_3_batch_steps = 0
+        self.batch_steps = self._legacy_batch_steps = 0
 
     def begin_proposal(self) -> None:
         """Renew the budget of a proposal."""
-        self.steps = self.new_bytes = self._version_3_steps = 0
+        self.steps = self.new_bytes = self._legacy_steps = 0
 
     def charge(self, steps: int, new_bytes: int = 0) -> None:
         """Count work and memory. This never raises an exception."""
@@ -119,12 +119,12 @@ class Meter:
         """Note that a server had memory left when `total_bytes` had this value."""
         self.confirmed_bytes = max(self.confirmed_bytes, min(total_bytes, self.total_bytes))
 
-    def limit_as_version_3(self, steps: int) -> None:
+    def apply_legacy_limits(self, steps: int) -> None:
         """Apply the limits of cluster version 3, which counts only some of the work."""
-        self._version_3_steps += steps
-        self._version_3_batch_steps += steps
-        if self._version_3_steps > max(steps, _VERSION_3_STEPS_MAX):
+        self._legacy_steps += steps
+        self._legacy_batch_steps += steps
+        if self._legacy_steps > max(steps, _LEGACY_STEPS_MAX):
             raise Refused(Invalid(Reason.TOO_MUCH_WORK))
-        earlier_steps = self._version_3_batch_steps - self._version_3_steps
-        if steps > _VERSION_3_LIGHT_STEPS_MAX and earlier_steps > _VERSION_3_STEPS_MAX:
+        earlier_steps = self._legacy_batch_steps - self._legacy_steps
+        if steps > _LEGACY_LIGHT_STEPS_MAX and earlier_steps > _LEGACY_STEPS_MAX:
             raise Refused(OVERLOADED)

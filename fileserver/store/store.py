@@ -52,11 +52,18 @@ from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet, skipped_between
 from fileserver.model.versions import (
     BLOBS_SINCE,
+    DATE_TABLE_SINCE,
+    HISTORY_DETAILS_SINCE,
+    LIFECYCLES_EXTEND_UPLOADS_SINCE,
+    METERED_WORK_SINCE,
+    QUOTA_DIGESTS_SINCE,
     REAL_FILES_SINCE,
+    ROPE_PARTS_SINCE,
+    RULE_GAPS_SINCE,
+    SNAPSHOT_COLUMNS_SINCE,
     STAGING_DEADLINES_SINCE,
+    TOMBSTONE_TTL_SINCE,
     UNUSED_BYTES_COUNT_SINCE,
-    VERSION_4,
-    VERSION_7,
 )
 from fileserver.store.commands.executor import execute_batch
 from fileserver.store.content.blob_table import Sealer
@@ -158,7 +165,7 @@ class Store(State):
     def _apply(self, clock_us: int, session: int, payload: Payload, *, may_postpone: bool) -> Work[Sequence[Result]]:
         batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
-        if self.cluster_version >= VERSION_4:
+        if self.cluster_version >= DATE_TABLE_SINCE:
             self.date_us = self.dates.date_batch(
                 self.clock_us, batch.date_us, self.date_us, is_doubtful=batch.is_date_doubtful
             )
@@ -199,7 +206,7 @@ class Store(State):
 
     def _extended(self, upload: MultipartUpload, clock_us: int) -> MultipartUpload | None:
         """Return an idle upload with a new deadline if a lifecycle rule ends it, since S3 has announced that date."""
-        if self.cluster_version < VERSION_4 or abort_date_us(self, upload) is None:
+        if self.cluster_version < LIFECYCLES_EXTEND_UPLOADS_SINCE or abort_date_us(self, upload) is None:
             return None
         return upload._replace(deadline_us=deadline_after(ABANDONED_SECONDS, clock_us))
 
@@ -256,7 +263,7 @@ class Store(State):
             assert file is not None, "only files have deadlines"
             change = FileChange(name, file, None, version, version, date_us, deadline_us)
             change.old_unused_bytes = self.table.unused.get(name, 0)
-            if self.cluster_version >= VERSION_7:
+            if self.cluster_version >= TOMBSTONE_TTL_SINCE:
                 change.tombstone_attributes = tombstones.after_expiry(file, date_us)
             self.kept.record(change)
 
@@ -265,8 +272,8 @@ class Store(State):
         if self.cluster_version == BLOBS_SINCE < cluster_version and not self._is_just_restored:
             forget_removed_blobs(self.history)
         self.cluster_version = cluster_version
-        self.history.replaced.records_details = cluster_version >= VERSION_4
-        self.meter.is_enforced = cluster_version >= VERSION_4
+        self.history.replaced.records_details = cluster_version >= HISTORY_DETAILS_SINCE
+        self.meter.is_enforced = cluster_version >= METERED_WORK_SINCE
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:
@@ -312,7 +319,7 @@ class Store(State):
         self.purges.finish(self.history)
         before = self.version
         self.version = last_skipped_version(self.version, date_us)
-        if self.cluster_version >= VERSION_4:
+        if self.cluster_version >= RULE_GAPS_SINCE:
             self.kept.rules.load(RuleSet(rule_gaps=[skipped_between(before, self.version)]))
         self.history.restart(self.version + 1)
         for lease in [*self.locks.leases]:  # The skipped changes may have given the locks to others.
@@ -416,7 +423,7 @@ class Store(State):
             text += f" {self.meter.total_bytes} {self.meter.confirmed_bytes}"
         if self.quotas:
             quotas = self.table.quotas
-            text += f" {quotas.digest:x}" if self.cluster_version >= VERSION_4 else f" {quotas.limits_text()}"
+            text += f" {quotas.digest:x}" if self.cluster_version >= QUOTA_DIGESTS_SINCE else f" {quotas.limits_text()}"
         return text
 
     def _totals(self) -> str:
@@ -435,7 +442,9 @@ class Store(State):
         self._finish_migration()
         self.purges.finish(self.history)
         return StoreSnapshot(
-            self, with_columns=self.cluster_version >= VERSION_4, with_rope_parts=self.cluster_version >= VERSION_4
+            self,
+            with_columns=self.cluster_version >= SNAPSHOT_COLUMNS_SINCE,
+            with_rope_parts=self.cluster_version >= ROPE_PARTS_SINCE,
         )
 
     def unload(self) -> Iterator[None]:

@@ -35,7 +35,7 @@ class Bug(NamedTuple):
 
 _ADMIN = "cli/fs_commands/admin"
 _SURVEY = "client/operating/survey.py"
-_NO_CHECKS_IN_REVERTS = "store/commands/kept_handlers.py", "USER).cluster_version >= VERSION_5:", "USER) is None:"
+_NO_CHECKS_IN_REVERTS = "store/commands/kept_handlers.py", ">= FOLDER_REVERTS_CHECK_LOCKS_SINCE:", "is None:"
 _DELETE_LOCKS = """for path in self._remote.skipped.keys() - self._local.keys() if self._rules.deletes else ():
             await transfer.client.delete(name_of(transfer.remote_path(path)))
         """

@@ -79,6 +79,13 @@ def source(tmp_path: Path) -> Path:
     return tmp_path / "fileserver"
 
 
+def declare_version(source: Path, module: Path, name: str, version: int) -> None:
+    """Declare the constant that a recipe names, and import it into a module of the store."""
+    assert f"`{name}: Final = {SUPPORTED_VERSION}`" in (ROOT / "docs/development/extending.md").read_text()
+    insert(source / "model/versions.py", "RELEASED_VERSION: Final", f"{name}: Final = {version}")
+    insert(module, "from fileserver.store.refused", f"from fileserver.model.versions import {name}")
+
+
 def run_tests(checkout: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     command, environment = [sys.executable, "-m", "pytest", "-q", "-x", *arguments], program_environment(checkout)
     return subprocess.run(command, cwd=checkout, env=environment, capture_output=True, text=True, check=False)
@@ -115,9 +122,7 @@ def test_the_example_of_a_field(source: Path, tmp_path: Path) -> None:
     (rule,), changes = examples_in("Adding a field"), source / "store/commands/changes.py"
     insert(source / "model/files.py", "    @property\n    def packed", "created_us: int = 0")
     insert(changes, "from fileserver.store.refused", "from fileserver.model.files import Origin")
-    insert(
-        changes, "from fileserver.store.refused", f"from fileserver.model.versions import VERSION_{SUPPORTED_VERSION}"
-    )
+    declare_version(source, changes, "CREATION_TIMES_SINCE", SUPPORTED_VERSION)
     insert(changes, "        return old.identity, renamed_us", rule)
     done = run_tests(tmp_path, "--maxfail=2", "tests/stage1_fileserver/backup/test_file_fields.py", REPLAY)
     # The step about dumps has no example, so a test has to insist on it.
@@ -130,11 +135,8 @@ def test_the_example_of_a_field(source: Path, tmp_path: Path) -> None:
 def test_the_example_of_a_check_passes_only_in_the_open_version(source: Path, tmp_path: Path, version: int) -> None:
     (check,), commit = examples_in("Adding a check"), source / "store/commands/commit.py"
     insert(commit, "from fileserver.store.refused", "from fileserver.model.errors import DENIED")
-    insert(
-        commit,
-        "        kept: Sequence[FileChange] = ()",
-        check.replace(f"VERSION_{SUPPORTED_VERSION}", str(version)),
-    )
+    declare_version(source, commit, "FROZEN_FILES_SINCE", version)
+    insert(commit, "        kept: Sequence[FileChange] = ()", check)
     done = run_tests(tmp_path, REPLAY)
     is_caught = "AssertionError: only the open cluster version may change" in done.stdout
     assert (done.returncode, is_caught) == ((0, False) if version == SUPPORTED_VERSION else (1, True)), done.stdout

@@ -6,7 +6,7 @@ from fileserver.client.errors import NotAppliedError, UnsupportedError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import status_in
 from fileserver.model.queries import GetStatus, ListFiles
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, VERSION_7
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, REVERTS_KEEP_EXPIRY_SINCE
 
 
 async def require_upgraded(session: AnySession) -> None:
@@ -29,4 +29,4 @@ async def require_upgraded(session: AnySession) -> None:
 
 async def can_keep_deadlines(session: AnySession) -> bool:
     """Return whether writes and folder reverts can preserve deadlines. Read first, so that the server has caught up."""
-    return status_in(await session.call(GetStatus())).cluster_version >= VERSION_7
+    return status_in(await session.call(GetStatus())).cluster_version >= REVERTS_KEEP_EXPIRY_SINCE

@@ -19,7 +19,7 @@ from fileserver.model.commands import Cas, CasKeepingExpiry, Check, Command, Pat
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import VERSION_MAX, File, after_edit
 from fileserver.model.queries import GetStatus, ReadRange, Stat
-from fileserver.model.versions import VERSION_7
+from fileserver.model.versions import KEEP_TTL_SINCE
 
 _VERSION_CACHE_SECONDS: Final = 5.0
 _ATTEMPT_SECONDS_MIN: Final = 0.001
@@ -93,12 +93,12 @@ class Updater:
         """Return whether the cluster supports ``keep``. Trying it instead would cost a connection for each refusal."""
         replacements = self._session.servers.replacements
         # A cluster's version never falls, but a server that has just restarted could report a lower one.
-        may_have_risen = self._cluster_version < VERSION_7 and self._driver.now() >= self._version_expires_at
+        may_have_risen = self._cluster_version < KEEP_TTL_SINCE and self._driver.now() >= self._version_expires_at
         if may_have_risen or replacements != self._version_replacements:
             self._cluster_version = status_in(await self._session.call(GetStatus())).cluster_version
             self._version_expires_at = self._driver.now() + _VERSION_CACHE_SECONDS
             self._version_replacements = replacements
-        return self._cluster_version >= VERSION_7
+        return self._cluster_version >= KEEP_TTL_SINCE
 
     async def _replace_without_keep(self, name: bytes, old: File, content: bytes) -> int:
         """Replace a file before cluster version 7, and preserve its expiry as well as that version allows.

@@ -9,8 +9,16 @@ from fileserver.model.contents import size_of
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name, Origin, deadline_after, unfold_origin
 from fileserver.model.settings import USERS_BYTES_MAX, ClusterSettings
-from fileserver.model.users import ANYONE, has_new_settings, is_deceptive
-from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE, VERSION_4, VERSION_5
+from fileserver.model.users import ANYONE, grants_backups, is_deceptive
+from fileserver.model.versions import (
+    BACKUP_USERS_SINCE,
+    DECEPTIVE_NAMES_REFUSED_SINCE,
+    PROTECTED_RATE_LIMITS_SINCE,
+    REAL_FILES_SINCE,
+    RECENT_IMPORTS_SINCE,
+    RESTORES_REPLACE_LIFECYCLES_SINCE,
+    SECRET_DATES_SINCE,
+)
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import parameters, require_version
 from fileserver.store.meter import Work
@@ -35,7 +43,7 @@ def _state_for_user(name: Name, changes: Changes) -> State:
 
 
 def _date_for_users(state: State) -> int:
-    return state.date_us if state.cluster_version >= VERSION_5 else 0
+    return state.date_us if state.cluster_version >= SECRET_DATES_SINCE else 0
 
 
 def _require_room_for_users(state: State, changes: Changes) -> None:
@@ -46,21 +54,22 @@ def _require_room_for_users(state: State, changes: Changes) -> None:
 def change_user(command: commands.SetUser | commands.RemoveUser, changes: Changes) -> None:
     """Add, change or remove a user. The table checks the permissions."""
     state = _state_for_user(command.name, changes)
-    is_version_5 = state.cluster_version >= VERSION_5
+    protects_limits = state.cluster_version >= PROTECTED_RATE_LIMITS_SINCE
     is_folder_admin = changes.has_limited_settings
     if isinstance(command, commands.SetUser):
         text = parameters(command.content)
         state.meter.charge(_STEPS_PER_PERMISSION * text.count(b"\n"))
-        if state.cluster_version < VERSION_4 and has_new_settings(text):
+        if state.cluster_version < BACKUP_USERS_SINCE and grants_backups(text):
             raise Refused(Invalid(Reason.BAD_USER))
-        if is_version_5 and not command.exists and is_deceptive(command.name.decode(errors="replace")):
+        checks_name = state.cluster_version >= DECEPTIVE_NAMES_REFUSED_SINCE
+        if checks_name and not command.exists and is_deceptive(command.name.decode(errors="replace")):
             raise Refused(Invalid(Reason.DECEPTIVE_NAME) if changes.rights.admin else DENIED)
         _require_room_for_users(state, changes)
         own_limit = None
         if is_folder_admin:
-            own_limit = state.users.limit_of(changes.user) if is_version_5 else 0
+            own_limit = state.users.limit_of(changes.user) if protects_limits else 0
         state.users.set(changes.rights, command.name, text, _date_for_users(state), own_limit, exists=command.exists)
-    elif is_version_5 and is_folder_admin and command.name == ANYONE and state.users.limit_of(ANYONE):
+    elif protects_limits and is_folder_admin and command.name == ANYONE and state.users.limit_of(ANYONE):
         raise Refused(DENIED)  # The limit would go with the user.
     else:
         state.users.remove(changes.rights, command.name)
@@ -178,16 +187,16 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
         settings = ClusterSettings.parse(parameters(command.content))
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_USER)) from error
-    if state.cluster_version < VERSION_4 and settings.has_new_users:
+    if state.cluster_version < BACKUP_USERS_SINCE and settings.has_keys_or_backup_users:
         raise Refused(Invalid(Reason.BAD_USER))
     if settings.users:
         state.users.replace_all(settings, state.clock_us)
-        if state.cluster_version >= VERSION_5:
+        if state.cluster_version >= SECRET_DATES_SINCE:
             for name, dates in settings.dates.items():
                 state.users.date_secrets(name, dates)
     for quota in settings.quotas:
         yield from state.count_quota(quota.prefix, quota.bytes_max, quota.files_max)
-    if state.cluster_version >= VERSION_4:
+    if state.cluster_version >= RESTORES_REPLACE_LIFECYCLES_SINCE:
         for bucket in settings.rule_set.lifecycles:
             # Loading would add to rules that were set before the restore.
             state.kept.rules.lifecycles.pop(bucket, None)

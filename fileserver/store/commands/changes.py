@@ -51,7 +51,20 @@ from fileserver.model.lock_marks import after_revert
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
-from fileserver.model.versions import BOUNDED_WORK_SINCE, EDITS_SINCE, ORIGINS_SINCE, VERSION_4, VERSION_7
+from fileserver.model.versions import (
+    BOUNDED_WORK_SINCE,
+    EDITS_SINCE,
+    FILE_REVERTS_SPARE_LOCKS_SINCE,
+    FOLDER_ADMIN_LIMITS_SINCE,
+    FOLDER_REVERTS_SKIP_LOCKS_SINCE,
+    HOLES_SINCE,
+    KEPT_TAGS_NEED_ADMIN_SINCE,
+    ORIGINS_SINCE,
+    RANGE_REBUILDS_SINCE,
+    REVERTS_KEEP_EXPIRY_SINCE,
+    SEALED_PARTS_SINCE,
+    TOMBSTONE_TTL_SINCE,
+)
 from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, SharedFile
 from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
 from fileserver.store.content.medium import is_equal, number_bytes, sealable_bytes, sealed
@@ -312,7 +325,7 @@ class Changes:
 
     def _zeros_of(self, count: int) -> Content:
         """Return zeros. Long gaps are holes, or before cluster version 4 repeat a blob that the proposal creates."""
-        has_holes = self._state.cluster_version >= VERSION_4
+        has_holes = self._state.cluster_version >= HOLES_SINCE
         loose_max = LOOSE_ZEROS_MAX if has_holes else PIECE_BYTES
         if count <= loose_max:
             return bytes(count)
@@ -361,7 +374,7 @@ class Changes:
 
     def read_range(self, name: Name, file: File, start: int, end: int) -> Content:
         """Return some bytes of what `read` or `read_version` has returned."""
-        if self._state.cluster_version >= VERSION_4:
+        if self._state.cluster_version >= RANGE_REBUILDS_SINCE:
             return Past(self._state).range_of(name, file, max(start, 0), max(start, end, 0))
         # Rebuilding only a range can give other pieces, and so other blobs than on a server of release 0.4.0.
         if not file.content:
@@ -375,7 +388,9 @@ class Changes:
         if file is not None and file.version == version:
             self.update(name, file.deadline_us, attributes)
         else:
-            if self._state.cluster_version >= VERSION_4:  # Nothing could bring back the old attributes.
+            if (
+                self._state.cluster_version >= KEPT_TAGS_NEED_ADMIN_SINCE
+            ):  # Nothing could bring back the old attributes.
                 self._authorize(name, self.rights.admin)
             row = kept.find(name, version)
             assert row is not None, "the handler has checked this"
@@ -393,7 +408,7 @@ class Changes:
         files = yield from past.differences(prefix, at, BY_PREFIX_FILES_MAX)
         if files is None:
             raise Refused(Invalid(Reason.TOO_MANY_CHANGED, (BY_PREFIX_FILES_MAX,)))
-        if self._state.cluster_version < VERSION_4:
+        if self._state.cluster_version < FOLDER_REVERTS_SKIP_LOCKS_SINCE:
             return files
         changed = []
         for name, then in files:
@@ -427,19 +442,19 @@ class Changes:
         return self.deadline_us(tombstones.recorded_ttl(self._removal_of(name, file)))
 
     def _removal_of(self, name: Name, file: File) -> Attributes:
-        if self._state.cluster_version < VERSION_7:
+        if self._state.cluster_version < TOMBSTONE_TTL_SINCE:
             return ()
         return self._state.kept.removal_after(name, file.version)
 
     @property
     def reverts_keep_expiry(self) -> bool:
         """Whether all ways to bring back a version preserve the expiry, and not just `Revert`."""
-        return self._state.cluster_version >= VERSION_7
+        return self._state.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE
 
     @property
     def file_reverts_spare_locks(self) -> bool:
         """Whether `Revert` leaves locks alone, and not just `RevertAll`."""
-        return self._state.cluster_version >= VERSION_7
+        return self._state.cluster_version >= FILE_REVERTS_SPARE_LOCKS_SINCE
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
         """Bring back a kept version."""
@@ -527,7 +542,7 @@ class Changes:
     def spend(self, steps: int) -> None:
         """Count steps against the limits of cluster version 3. The amounts must never change."""
         if self._state.cluster_version == BOUNDED_WORK_SINCE:
-            self._state.meter.limit_as_version_3(steps)
+            self._state.meter.apply_legacy_limits(steps)
 
     def _authorize(self, name: Name, prefixes: tuple[Name, ...]) -> None:
         if not name.startswith(prefixes):
@@ -564,7 +579,7 @@ class Changes:
         """Add or replace a part of an open upload, and return the new upload."""
         content = self._state.sealer.seal(content)
         is_crowded = self._state.multipart.content_bytes > LOOSE_PARTS_BYTES_MAX
-        if is_crowded and self._state.cluster_version >= VERSION_4 and sealable_bytes(content):
+        if is_crowded and self._state.cluster_version >= SEALED_PARTS_SINCE and sealable_bytes(content):
             content = sealed(content, number_bytes(content), self._state.sealer.seal_medium)
         part = UploadedPart(upload.revision + 1, size_of(content), self._state.date_us, attributes, content)
         new = upload.with_part(number, part)._replace(deadline_us=self.deadline_us(ABANDONED_SECONDS))
@@ -609,7 +624,11 @@ class Changes:
     @property
     def has_limited_settings(self) -> bool:
         """Whether the author administers only some folders, and so mustn't make backups too large to restore."""
-        return bool(self.rights.admin) and not self.rights.has_all and self._state.cluster_version >= VERSION_4
+        return (
+            bool(self.rights.admin)
+            and not self.rights.has_all
+            and self._state.cluster_version >= FOLDER_ADMIN_LIMITS_SINCE
+        )
 
     @property
     def user(self) -> Name:

@@ -15,7 +15,7 @@ from fileserver.model.events import Amendment, EventKind
 from fileserver.model.files import File, Name, without_times
 from fileserver.model.keeping import tombstones
 from fileserver.model.users import Rights
-from fileserver.model.versions import VERSION_4, VERSION_7
+from fileserver.model.versions import KEPT_RENAMES_SINCE, TOMBSTONE_TTL_SINCE
 from fileserver.store.content.layout import STEPS_PER_PIECE, Layout
 from fileserver.store.content.undo import Range, undo_record
 from fileserver.store.meter import Work
@@ -152,9 +152,9 @@ class Commit:
             change = FileChange(
                 effect.name, old, new, version, *common, effect.kind is APPEND, _unused_in(effect.old_layout)
             )
-            if new is None and old is not None and state.cluster_version >= VERSION_7:
+            if new is None and old is not None and state.cluster_version >= TOMBSTONE_TTL_SINCE:
                 change.tombstone_attributes = tombstones.after_deletion(old, state.clock_us)
-            if source and source.is_moved and state.cluster_version >= VERSION_4:
+            if source and source.is_moved and state.cluster_version >= KEPT_RENAMES_SINCE:
                 if source.name != effect.name:
                     renames[version] = source
                 elif old and new and old.identity == new.identity:  # Even an equal copy is a new file.

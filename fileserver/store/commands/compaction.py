@@ -19,7 +19,7 @@ from typing import Final
 from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import Compact
 from fileserver.model.contents import PIECE_BYTES, Content, Piece, join_all, size_of, slice_of
-from fileserver.model.versions import VERSION_4
+from fileserver.model.versions import COMPACTION_SKIPS_SMALL_FILES_SINCE
 from fileserver.store.content.layout import Layout
 from fileserver.store.state import State
 
@@ -92,7 +92,7 @@ def compact(command: Compact, state: State) -> None:
     file = state.table.get(command.name)
     if file is None or not 0 <= start < file.size or not command.sources or len(command.sources) % _SOURCE.size:
         return
-    if isinstance(file.content, bytes) and state.cluster_version >= VERSION_4:
+    if isinstance(file.content, bytes) and state.cluster_version >= COMPACTION_SKIPS_SMALL_FILES_SINCE:
         return  # The file has become small meanwhile, and would keep the whole blob alive.
     old = state.table.layouts.get(name) or Layout.of(file.content)
     end = min(start + size_of(command.content), file.size)

@@ -49,7 +49,11 @@ from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST,
 from fileserver.model.files import File
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, Rights
 from fileserver.model.values import replace
-from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, VERSION_4, VERSION_5
+from fileserver.model.versions import (
+    AUDITED_SETTINGS_SINCE,
+    EMPTY_TRANSACTIONS_CHECKED_SINCE,
+    STRANGERS_FORGOTTEN_SINCE,
+)
 from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
@@ -154,7 +158,7 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
             else:
                 result = yield from outcome
             yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
-            if DECLARATIONS[type(command)].event and state.cluster_version >= VERSION_5:
+            if DECLARATIONS[type(command)].event and state.cluster_version >= AUDITED_SETTINGS_SINCE:
                 state.on_rights_changed(session, proposal, command)
     except Refused as refused:
         result = refused.error
@@ -235,6 +239,6 @@ def _is_final(result: Result, rights: Rights, cluster_version: int) -> bool:
     if isinstance(result, int):
         return True
     error = result.error if isinstance(result, Aborted) else result
-    if rights == NO_RIGHTS and (error == DENIED or cluster_version >= VERSION_4):
+    if rights == NO_RIGHTS and (error == DENIED or cluster_version >= STRANGERS_FORGOTTEN_SINCE):
         return False
     return error not in (STAGING_LOST, IMPORTING, OVERLOADED)

@@ -15,7 +15,14 @@ from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import is_live_lock, was_lock
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
-from fileserver.model.versions import VERSION_4, VERSION_5
+from fileserver.model.versions import (
+    ERASURE_CHARGED_SINCE,
+    FOLDER_REVERTS_CHECK_LOCKS_SINCE,
+    KEPT_RENAMES_SINCE,
+    PURGES_ERASE_SINCE,
+    RULE_SHARES_SINCE,
+    UNBROKEN_IMPORTS_SINCE,
+)
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.commit import DELETE, WRITE, Commit, Effect, SharedFile
 from fileserver.store.commands.lock_handlers import check_unlocked
@@ -56,7 +63,7 @@ def revert_file(command: commands.Revert, changes: Changes) -> int:
 def revert_all(command: commands.RevertAll, changes: Changes) -> Work[int]:
     """Make the files with a prefix what they were at a version."""
     files = yield from changes.differences(command.name, command.at)
-    if changes.state_as(Role.USER).cluster_version >= VERSION_5:
+    if changes.state_as(Role.USER).cluster_version >= FOLDER_REVERTS_CHECK_LOCKS_SINCE:
         files = [(name, file) for name, file in files if not _is_held_lock(name, changes)]
         yield from changes.meter.for_each((name for name, _ in files), lambda name: check_unlocked(name, changes))
 
@@ -87,7 +94,7 @@ def _has_white_space(prefix: Name) -> bool:
 
 def _require_share(counts: Mapping[Name, int], name: Name, state: State, changes: Changes) -> None:
     """Limit folder admins to a tenth of all rules per top-level folder. The last tenth is reserved for full admins."""
-    if state.cluster_version >= VERSION_5 and changes.has_limited_settings:
+    if state.cluster_version >= RULE_SHARES_SINCE and changes.has_limited_settings:
         administered = next(prefix for prefix in changes.rights.admin if name.startswith(prefix))
         folder, slash, _ = administered.partition(b"/")
         top = folder + slash
@@ -179,9 +186,9 @@ def _one_version(name: Name, version: int, row: Row | None, until: int, state: S
 
 def _erase(purged: Purged, state: State) -> None:
     """Schedule versions for erasure from the history, the blobs of patched files, and the servers' directories."""
-    if state.cluster_version < VERSION_4 or not purged.searched:
+    if state.cluster_version < PURGES_ERASE_SINCE or not purged.searched:
         return
-    if state.cluster_version >= VERSION_5:
+    if state.cluster_version >= ERASURE_CHARGED_SINCE:
         state.meter.charge(_STEPS_PER_WHOLE_SEARCH if purged.replacing == ALL_VERSIONS else _STEPS_PER_SEARCH)
     state.purges.add(purged)
     table = state.table
@@ -210,7 +217,7 @@ def purge(command: commands.Purge, changes: Changes) -> Work[int]:
         if file is not None and file.version == version:
             raise Refused(Invalid(Reason.IS_CURRENT))
         # Each server limits its own history, so the result can't depend on whether the history has the version.
-        may_be_in_history = state.cluster_version >= VERSION_4 and 0 < command.version < state.version
+        may_be_in_history = state.cluster_version >= PURGES_ERASE_SINCE and 0 < command.version < state.version
         if row is None and not may_be_in_history:
             raise Refused(NOT_FOUND)
         rows = [] if row is None else [row]
@@ -365,13 +372,13 @@ def import_version(command: commands.ImportVersion, state: State) -> None:
         row = row_from(name, command.details, file, state.unfinished_import.since_us)
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_VERSION)) from error
-    if not is_complete(row) or (is_charged_elsewhere(row) and state.cluster_version < VERSION_4):
+    if not is_complete(row) or (is_charged_elsewhere(row) and state.cluster_version < KEPT_RENAMES_SINCE):
         raise Refused(Invalid(Reason.BAD_VERSION))
     following = kept.index.next_of(name, row.id)
     current = state.table.get(name)
     if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.
         return
-    is_unbroken = command.details.startswith(UNBROKEN) and state.cluster_version >= VERSION_4
+    is_unbroken = command.details.startswith(UNBROKEN) and state.cluster_version >= UNBROKEN_IMPORTS_SINCE
     needs_later_content = row.flags & (KEPT | HAS_CONTENT) == KEPT
     if needs_later_content and not _can_supply(following, row, is_unbroken=is_unbroken):
         return  # The restore finds this out when it counts the kept versions.

@@ -23,7 +23,7 @@ from fileserver.model.file_locks import (
 from fileserver.model.files import Name, deadline_after
 from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.users import Rights
-from fileserver.model.versions import VERSION_4, VERSION_5
+from fileserver.model.versions import RESUMABLE_LEASES_SINCE, RESUME_CHECKS_WAL_SINCE
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -158,7 +158,7 @@ def visible_claims(state: State, lease: bytes, identity: int, readable: tuple[Na
 
 
 def _can_resume(state: State) -> bool:
-    return state.cluster_version >= VERSION_4
+    return state.cluster_version >= RESUMABLE_LEASES_SINCE
 
 
 def _remove_dead(state: State) -> None:
@@ -185,7 +185,7 @@ def _can_regain(state: State, identity: int, held: Held, version: int, rights: R
     file = None if name is None else state.table.get(name)
     is_unchanged = held.is_orphan if file is None else file.version <= version
     # An open database would copy its old log over the one that a revert or restore has brought back.
-    if name and state.cluster_version >= VERSION_5:
+    if name and state.cluster_version >= RESUME_CHECKS_WAL_SINCE:
         log = state.table.get(name + b"-wal")
         if log is not None and log.version > version:
             return False

@@ -70,7 +70,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.skew import DoubtfulDate
 from fileserver.model.users import ANONYMOUS, Author
-from fileserver.model.versions import VERSION_5
+from fileserver.model.versions import PROPOSAL_ADDRESSES_SINCE
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
@@ -261,7 +261,7 @@ def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], clust
             None if author is None else (author.name, author.credential),
             None if staged is None else (staged.number, staged.sizes),
         ]
-        if proposal.address and cluster_version >= VERSION_5:
+        if proposal.address and cluster_version >= PROPOSAL_ADDRESSES_SINCE:
             item.append(proposal.address)
         elif proposal.keeps_access:
             item.append(proposal.keeps_access)
@@ -389,7 +389,7 @@ def _decode_proposals(encoded: bytes, read: _Read, cluster_version: int) -> list
     items = cbor2.loads(encoded, max_depth=_PROPOSALS_DEPTH, allow_indefinite=False, immutable=True)
     for commands, is_transaction, once, author, staged, *options in items:
         address = ""
-        if options and type(options[0]) is str and cluster_version >= VERSION_5:
+        if options and type(options[0]) is str and cluster_version >= PROPOSAL_ADDRESSES_SINCE:
             address = options.pop()
         if options not in ([], [True]):
             raise ValueError(f"a proposal has unknown options: {options!r:.50}")

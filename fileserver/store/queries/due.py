@@ -24,7 +24,7 @@ from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import name_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of
-from fileserver.model.versions import VERSION_5
+from fileserver.model.versions import BULK_PRUNING_SINCE, LIFECYCLES_SPARE_LOCKS_SINCE
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import KEPT, PAST, TOMBSTONE, Row
 
@@ -79,7 +79,7 @@ class Due:
 
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
-        if is_live_lock(file) and self._state.cluster_version >= VERSION_5:
+        if is_live_lock(file) and self._state.cluster_version >= LIFECYCLES_SPARE_LOCKS_SINCE:
             return False  # Renewals don't change its date, and its holder wouldn't be the only one any more.
         created_us = max(file.modified_us or self._state.first_date_us, file.renamed_us)
         created_us = max(self._state.dates.at_latest_us(created_us), self._restored_us(name))
@@ -159,7 +159,7 @@ class Due:
         for finding in found:
             file = self._state.table.get(finding.name)
             is_row = finding.version and (file is None or file.version != finding.version)
-            if is_row and self._state.cluster_version >= VERSION_5:
+            if is_row and self._state.cluster_version >= BULK_PRUNING_SINCE:
                 lines.append(b"%b %d\n" % (finding.name, finding.version))
             else:
                 others.append(finding)

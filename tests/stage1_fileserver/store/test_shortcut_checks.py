@@ -33,8 +33,8 @@ NEVER_TRUE_FOR_PLAIN_WRITES = [
     "not commands and changes.rights == NO_RIGHTS and (state.cluster_version >= EMPTY_TRANSACTIONS_CHECKED_SINCE)",
     "self._is_staging_lost",
     "self.is_spent",
-    "self._version_3_steps > max(steps, _VERSION_3_STEPS_MAX)",
-    "steps > _VERSION_3_LIGHT_STEPS_MAX and earlier_steps > _VERSION_3_STEPS_MAX",
+    "self._legacy_steps > max(steps, _LEGACY_STEPS_MAX)",
+    "steps > _LEGACY_LIGHT_STEPS_MAX and earlier_steps > _LEGACY_STEPS_MAX",
 ]
 
 

@@ -119,7 +119,7 @@ class DeadlineChecker:
 
     def _resurrects(self, name: bytes, step: Step) -> bool:
         """Return whether a folder revert brings back a file whose only end since that instant was its expiry."""
-        if self._intent.version < self._model.last_before_version_7:
+        if self._intent.version < self._model.last_without_tombstone_ttl:
             return False
         ends = [
             change.what

@@ -12,7 +12,7 @@ from fileserver.lab.simulation.checks.deadlines import DeadlineChecker, Intent, 
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
-from fileserver.model.versions import VERSION_7
+from fileserver.model.versions import KEEP_TTL_SINCE
 
 WEIGHTS: Final = dict.fromkeys(Verb, 1) | {Verb.UPDATE: 3, Verb.INCREMENT: 2, Verb.TOUCH: 3, Verb.REVERT_FOLDER: 2}
 NUMBERS: Final = (1, 1, 1, 7, -30, 2**63 - 1)
@@ -36,7 +36,7 @@ class UpdatingProgram(Program):
         consistency = self._environment.consistency
         model = consistency.model
         intent = self._any_intent()
-        is_old_cluster = model.cluster_version < VERSION_7
+        is_old_cluster = model.cluster_version < KEEP_TTL_SINCE
         may_fall_back = is_old_cluster or self._driver.now() < self._notices_upgrade_at
         checker = DeadlineChecker(
             model, consistency.applied_index, self._client_name, intent, may_fall_back=may_fall_back
