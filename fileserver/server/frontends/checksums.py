@@ -8,8 +8,8 @@ A command without the whole content, such as a patch, can't prove a checksum, so
 trusted instead. The gateway has hashed the content itself. Imports and ``bin/fs copy`` have to reproduce their source
 exactly; the latter is recognized by `SOURCE_ATTRIBUTE`, which ``info`` hides, so that nobody passes it on.
 
-A trailer after large content is trusted too. Its purpose is a checksum that was computed while sending, and it names
-the algorithm only when the content has passed.
+A trailer names its algorithms only after the content, and large content has left this server's memory by then. So its
+checksums are dropped, unless the command's own attributes had the same keys.
 """
 
 from __future__ import annotations
@@ -83,11 +83,11 @@ class ChecksumCheck:
         """Begin with the content that the command already has."""
         claims = _claims_in(command)
         # ``put`` computes all its checksums in one pass, so the CRC vouches for the MD5, which would slow it down.
-        self._needs_only_crc: Final = is_from_put and _FASTEST in claims
-        if self._needs_only_crc:
+        self._vouched_by_crc: dict[str, str] = {}
+        if is_from_put and _FASTEST in claims:
+            self._vouched_by_crc = claims
             claims = {_FASTEST: claims[_FASTEST]}
         self._hashes: Final[dict[str, Hash]] = {}
-        self._trusted: Final[set[str]] = set()
         if not claims or not isinstance(command, Write | Cas | PutPart):
             return
         sizes = parse_parts(dict(command.attributes).get(PARTS_ATTRIBUTE, ""))
@@ -101,14 +101,9 @@ class ChecksumCheck:
 
     def add(self, content: Content) -> None:
         """Hash more content."""
-        self._trusted.clear()
         for each in self._hashes.values():
             for piece in loaded_pieces(content):
                 each.update(piece)
-
-    def trust(self, attributes: Attributes) -> None:
-        """Accept these checksums without proof, unless more content follows."""
-        self._trusted.update(key for key, _ in attributes)
 
     def tee(self, sink: Callable[[bytes], None]) -> Callable[[bytes], None]:
         """Return a sink that hashes content, and passes it on."""
@@ -123,8 +118,7 @@ class ChecksumCheck:
         """Return the command without false checksums. Those of unknown algorithms go with them."""
         claims = _claims_in(command)
         proven = {key for key in self._hashes if claims.get(key) == self._computed(key)}
-        proven |= self._trusted & claims.keys()
-        if proven == claims.keys() or (self._needs_only_crc and _FASTEST in proven):
+        if proven == claims.keys() or (_FASTEST in proven and claims == self._vouched_by_crc):
             return command
         attributes: Attributes = getattr(command, "attributes", ())
         # An empty value asks for the removal of its key.

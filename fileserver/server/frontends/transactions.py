@@ -26,7 +26,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
 from fileserver.model.errors import Error, Reason, invalid
-from fileserver.model.files import Attributes, flags_of, with_flags
+from fileserver.model.files import flags_of, with_flags
 from fileserver.model.values import replace
 from fileserver.protocol.details import attributes_of, parse_attributes
 from fileserver.protocol.requests import BadRequest, More, Request, Trailer
@@ -189,14 +189,14 @@ class Transaction:
         commands[start:] = map(without_content, commands[start:])
         return self._staging
 
-    def _check_trailer(self, position: int, added: Attributes) -> None:
-        """Verify a trailer's checksums if the content is still in memory, and otherwise trust them."""
+    def _check_trailer(self, position: int, original: Command) -> None:
+        """Verify a trailer's checksums if the content is still in memory. Otherwise only earlier hashes prove any."""
         if self._new_check is None:
             return
-        if self._staging is None or position not in self._checks:
+        if self._staging is None:
             self._checks[position] = self._new_check(self._commands[position])
-        if self._staging is not None:
-            self._checks[position].trust(added)
+        elif position not in self._checks:
+            self._checks[position] = self._new_check(original)
 
     def _add_trailer(self, trailer: Trailer) -> Error | None:
         for position in reversed(range(len(self._commands))):
@@ -209,7 +209,7 @@ class Transaction:
                 except ValueError as error:
                     return self._refuse(str(error))
                 self._commands[position] = amended = replace(command, attributes=attributes)
-                self._check_trailer(position, added)
+                self._check_trailer(position, command)
                 size = metadata_bytes_in(amended) - metadata_bytes_in(command)
                 self._metadata_bytes += size
                 self._hold(size)

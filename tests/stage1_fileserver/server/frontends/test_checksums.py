@@ -65,18 +65,28 @@ def test_a_change_without_the_whole_content_sets_no_checksum(change):
     assert stored_after(prefix(described(b"old")) + change) == TYPE
 
 
-@pytest.mark.parametrize("size", [3, 300_000])
+def with_trailer(given, content, trailer):
+    return b"begin\r\n" + given + request(b"write b/f", content) + prefix(trailer, b"trailer")
+
+
 @pytest.mark.parametrize("given", [b"", prefix(TYPE), prefix({"checksum-crc32": "AAAAAA=="})], ids=range(3))
-def test_a_checksum_can_follow_its_content(given, size):
-    content = b"n" * size
-    queued = b"begin\r\n" + given + request(b"write b/f", content) + prefix(described(content), b"trailer")
-    assert stored_after(queued + b"commit\r\n") == described(content)
+def test_a_checksum_can_follow_small_content(given):
+    queued = with_trailer(given, b"new", described(b"new"))
+    assert stored_after(queued + b"commit\r\n") == described(b"new")
     assert stored_after(queued + request(b"more", b"x") + b"commit\r\n") == TYPE
 
 
-def test_a_false_checksum_after_small_content_is_dropped():
-    trailer = prefix(described(b"old"), b"trailer")
-    assert stored_after(b"begin\r\nwrite b/f 1\r\nx\r\n%bcommit\r\n" % trailer) == TYPE
+def test_a_checksum_can_follow_large_content_if_its_key_was_announced():
+    content = b"n" * 300_000
+    queued = with_trailer(prefix(described(b"placeholder")), content, described(content))
+    assert stored_after(queued + b"commit\r\n") == described(content)
+
+
+@pytest.mark.parametrize("size", [3, 300_000])
+@pytest.mark.parametrize("claimed", [b"old", b""])
+@pytest.mark.parametrize("given", [b"", prefix(TYPE), prefix(described(b"old"))], ids=range(3))
+def test_a_false_checksum_in_a_trailer_is_dropped(given, claimed, size):
+    assert stored_after(with_trailer(given, b"n" * size, described(claimed)) + b"commit\r\n") == TYPE
 
 
 def test_unchanged_content_keeps_its_checksums():
