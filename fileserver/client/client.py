@@ -392,8 +392,8 @@ class Client:
     ) -> tuple[LoggedChange, ...]:
         """Return the changes of files whose names start with a prefix, oldest first.
 
-        These are all that the cluster remembers, or those from version ``since`` to ``until``. Raises GoneError if it
-        has forgotten some of those.
+        These are all that the history has, or those from version ``since`` to ``until``. If earlier changes have left
+        the history, a warning is logged; with ``since``, missing changes raise GoneError instead.
         """
         return run(self._core.log(prefix, since=since, until=until))
 

@@ -62,7 +62,6 @@ from fileserver.client.results import (
     LoggedChange,
     Rule,
     described,
-    logged,
     ruled,
     versioned,
 )
@@ -70,7 +69,7 @@ from fileserver.client.streaming.local_file import Readable, Writable
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.answers import Contents, Details, EventPage, Excerpt, Metadata, Status
+from fileserver.model.answers import Contents, Details, Excerpt, Metadata, Status
 from fileserver.model.commands import (
     ANY_VERSION,
     Append,
@@ -90,7 +89,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
 from fileserver.model.keeping.kept import At, RuleState
-from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Log, Read, ReadRange, Stat
+from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Read, ReadRange, Stat
 from fileserver.model.values import replace
 from fileserver.protocol.reply_parser import Counted
 
@@ -328,12 +327,14 @@ class Operations:
     async def log(
         self, prefix: AnyName = b"", *, since: int | None = None, until: int | None = None
     ) -> tuple[LoggedChange, ...]:
-        """Return the changes of files whose names start with a prefix, oldest first."""
-        pages = expect(
-            list,
-            await self.session.call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix))),
-        )
-        return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
+        """Return the changes of files whose names start with a prefix, oldest first. Warn if earlier ones are gone."""
+        from fileserver.client.history.log import read_log, warn_if_truncated  # noqa: PLC0415 - few programs need it
+
+        encoded = encode_prefix(prefix)
+        changes = await read_log(self.session, encoded, check_version(since or 0), check_version(until or 0))
+        if not since:
+            await warn_if_truncated(self.session, encoded)
+        return changes
 
     async def keep(
         self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
@@ -372,14 +373,17 @@ class Operations:
 
     async def revert(self, name: AnyName, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version."""
+        from fileserver.client.history.absence import explain_absence  # noqa: PLC0415 - few programs need it
         from fileserver.client.reverting import log_permanent, revert_version  # noqa: PLC0415 - few programs need it
 
         encoded = encode_name(name)
         try:
             reverted = await revert_version(self.session, encoded, check_version(version))
-        except GoneError as error:
-            text = encoded.decode("utf-8", "replace")
-            raise NoSuchFileError(f"version {version} of {text} can't be read any more", text) from error
+        except (GoneError, NoSuchFileError) as error:
+            why = await explain_absence(self.session, encoded, version)
+            missing = NoSuchFileError(str(why), encoded.decode("utf-8", "replace"))
+            missing.error = error.error
+            raise missing from error
         if reverted.was_deleted and not reverted.exptime:
             log_permanent([encoded])
         return reverted.version

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from fileserver.client.arguments import attributes_command
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
+from fileserver.client.history.log import read_log
 from fileserver.client.history.past import locate
 from fileserver.client.operations import Operations
 from fileserver.client.options import ClientOptions
@@ -114,7 +115,7 @@ class Remote(Operations):
     async def were_deleted(self, prefix: bytes, versions: Mapping[Name, int]) -> bool:
         """Return whether the history shows the end of each of these files, after its version."""
         try:
-            changes = await self.log(name_of(prefix))
+            changes = await read_log(self.session, name_of(prefix))
         except (GoneError, BadRequestError):
             return False
         ends = {change.name: change.version for change in changes if change.what in ("delete", "expire")}

@@ -26,6 +26,7 @@ from fileserver.cli.units import Days
 from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
 from fileserver.client.arguments import keep_command
 from fileserver.client.history.former_names import earlier_versions, former_name, former_name_outside, last_rename
+from fileserver.client.history.log import read_log
 from fileserver.client.history.other_names import other_names
 from fileserver.client.results import ruled
 from fileserver.client.session import rule_set_in, run, versions_in
@@ -271,6 +272,6 @@ def _was_folder(client: Client, name: bytes) -> bool:
             query = ListAllVersions(1, prefix=prefix)
             if is_folder(client, name) or versions_in(run(client.session.call(query))):
                 return True
-            names = dict.fromkeys(change.name for change in reversed(client.log(prefix)))
+            names = dict.fromkeys(change.name for change in reversed(run(read_log(client.session, prefix))))
             return any(earlier_versions(client.session, each) for each in islice(names, _SEARCHED_NAMES_MAX))
     return False

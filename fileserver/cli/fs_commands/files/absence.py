@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from fileserver.client import Client, GoneError, NoSuchFileError
-from fileserver.client.arguments import encode_name
+from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.past import has_rule
 from fileserver.client.session import run
 
@@ -16,23 +16,9 @@ def explaining_absence(client: Client, name: bytes, version: int | None) -> Iter
     """Say why if the ``with`` block finds that a file didn't exist at a version."""
     try:
         yield
-    except GoneError:
-        if version is not None and run(has_rule(client.session, name)):
-            text = name.decode("utf-8", "replace")
-            raise NoSuchFileError(f"version {version} of {text} isn't kept; see versions {text}") from None
-        raise
-    except NoSuchFileError:
+    except (GoneError, NoSuchFileError) as error:
         if version is None:
             raise
-        raise NoSuchFileError(_explain(client, encode_name(name).decode("utf-8", "replace"), version)) from None
-
-
-def _explain(client: Client, name: str, version: int) -> str:
-    if not version:
-        return "there is no version 0 yet"
-    for change in client.log(since=version, until=version):
-        if change.text_name == name:
-            verb = "was deleted" if change.what == "delete" else "expired"
-            return f"{name} doesn't exist at version {version}: it {verb} then"
-        return f"version {version} is a change of {change.text_name}; for those of {name}, see log --name {name}"
-    return f"there is no version {version} yet"
+        if isinstance(error, GoneError) and not run(has_rule(client.session, name)):
+            raise
+        raise NoSuchFileError(str(run(explain_absence(client.session, name, version)))) from None

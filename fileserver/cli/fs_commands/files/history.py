@@ -16,7 +16,9 @@ from fileserver.cli.fs_commands.json_output import JSON, fields_of, json_date, p
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import LoggedChange
+from fileserver.client.arguments import check_version
 from fileserver.client.history.former_names import former_name, last_rename
+from fileserver.client.history.log import describe_truncation, read_log, truncated_at
 from fileserver.client.results import local_date, versioned
 from fileserver.client.session import run, versions_in
 from fileserver.model.queries import ListVersions
@@ -56,10 +58,13 @@ def log(
         encoded = find_name(client, prefix) if prefix else b""
         news = client.watch(encoded, with_content=False) if follow else None
         last_version = (since or 0) - 1
-        for change in client.log(encoded, since=since):
+        for change in run(read_log(client.session, encoded, check_version(since or 0))):
             _show(change, author, as_json)
             last_version = change.version
         sys.stdout.flush()
+        oldest = 0 if since else run(truncated_at(client.session, encoded))
+        if oldest:
+            warn(f"warning: {describe_truncation(oldest)}")
         if news is None:
             return
         for new in news:

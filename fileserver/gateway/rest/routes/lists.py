@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
 
+from fileserver.client.history.log import truncated_at
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
 from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
@@ -133,13 +134,16 @@ async def list_changes(request: Request, upstream: Upstream) -> Response:
     last = number(given, "to")
     prefix = Prefix.parse(given)
     client = stored_name(given.get("client", b""))
+    # The reply streams, so this can't wait for its end. A trim in between only adds to the changes that are missing.
+    oldest = 0 if first else await truncated_at(upstream, prefix.stem)
+    truncation = {"truncated_at": oldest} if oldest else {}
     pages = (await upstream.download(Log(first or 0, last or 0, prefix.stem))).pages(EventPage)
 
     def changes(page: EventPage) -> list[Item]:
         wanted = [each for each in page.events if prefix.selects(each.name) and client in (b"", each.client)]
         return [change_of(each, page.clock_us) for each in wanted]
 
-    return _response(pages, "changes", changes, dict)
+    return _response(pages, "changes", changes, lambda: truncation)
 
 
 def change_of(event: Event, clock_us: int) -> Item:

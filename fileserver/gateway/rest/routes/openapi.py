@@ -308,6 +308,7 @@ _DELETED: Final = _list_of(
 _RULES: Final = _list_of(
     "rules", "Rule", {"is_admin": {"type": "boolean", "description": "whether you may change rules with this prefix"}}
 )
+_TRUNCATED_AT: Final = {**_WHOLE, "description": "without from: changes before this version have left the history"}
 _REVERTED: Final = _object(
     {
         "at": {**_INSTANT, "description": "the instant that was chosen"},
@@ -410,7 +411,7 @@ _OPERATIONS: Final[Json] = {
     ),
     "GET /log": _operation(
         "List changes, oldest first",
-        {"200": _ok("The changes.", _list_of("changes", "Change", {}))},
+        {"200": _ok("The changes.", _list_of("changes", "Change", {}, truncated_at=_TRUNCATED_AT))},
         "410",
         parameters=("from", "to", "prefix", "client"),
     ),

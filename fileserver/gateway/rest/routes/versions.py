@@ -14,6 +14,7 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.purging import purge_fully
 from fileserver.client.reverting import revert_version
 from fileserver.client.session import versions_in
@@ -102,7 +103,8 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
     except (NoSuchFileError, GoneError):
         if required is not None:
             await look(request, upstream, name)  # If the file has just been deleted, it is the condition that fails.
-        why = f"version {version} of this file can't be read; /versions/<path> lists the versions that can"
+        cause, _ = await explain_absence(upstream, name, version)
+        why = f"{cause}; /versions/<path> lists the versions that can be read"
         raise Problem(HTTPStatus.NOT_FOUND, why) from None
     headers = {"ETag": f'"{reverted.version}"'}
     if reverted.exptime or reverted.was_deleted:  # 0 tells the caller that a deleted file is back without an expiry.

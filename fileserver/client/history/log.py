@@ -1,0 +1,43 @@
+"""Reads the history, and finds out whether it still begins with the cluster's first change."""
+
+from __future__ import annotations
+
+import logging
+
+from fileserver.client.core.messages import expect
+from fileserver.client.errors import GoneError
+from fileserver.client.history.past import AnySession
+from fileserver.client.results import LoggedChange, logged
+from fileserver.model.answers import EventPage
+from fileserver.model.files import Name
+from fileserver.model.queries import Log
+
+
+async def read_log(session: AnySession, prefix: Name, since: int = 0, until: int = 0) -> tuple[LoggedChange, ...]:
+    """Return the changes with a prefix that the history has, oldest first."""
+    pages = expect(list, await session.call(Log(since, until, prefix)))
+    return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
+
+
+async def truncated_at(session: AnySession, prefix: Name) -> int:
+    """Return the oldest version in the history if earlier changes have left it, and otherwise 0."""
+    try:
+        await session.call(Log(1, 1, prefix))
+    except GoneError as error:
+        return error.version
+    return 0
+
+
+def describe_truncation(oldest: int) -> str:
+    """Return the warning for a log that was meant to begin with the first change."""
+    return (
+        f"the log may be incomplete: changes before version {oldest} have left the history; "
+        "for those that a retention rule keeps, list the versions of each file"
+    )
+
+
+async def warn_if_truncated(session: AnySession, prefix: Name) -> None:
+    """Tell the user of a Python client that the log lacks its beginning, if it does."""
+    oldest = await truncated_at(session, prefix)
+    if oldest:
+        logging.getLogger("fileserver.client").warning("%s", describe_truncation(oldest))
