@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError
-from fileserver.client.history.cluster_version import can_keep_deadlines
+from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import find_removals
 from fileserver.client.selection.clashes import refuse_clash
@@ -54,6 +54,7 @@ async def revert_version(
     Raises NoSuchFileError or GoneError if the version can't be read, ClashError, VersionError, and BadRequestError if
     a held lock would be replaced or a released one would come back.
     """
+    await require_upgraded(session)
     await refuse_clash(session, name, version)
     before = await _current(session, name)
     _refuse_held_lock(name, before)
@@ -127,11 +128,8 @@ async def _write_again(
     session: Streamer, name: Name, version: int, if_version: int | None, conditions: Sequence[Command]
 ) -> int:
     """Bring back a version that only the history has, and return the new version."""
-    can_keep = await can_keep_deadlines(session)
     current = await _current(session, name)
     _refuse_held_lock(name, current)
-    # An older cluster could keep the deadline only for an edit, which would damage a file that a mount has open.
-    exptime = KEEP_EXPTIME if can_keep else current.exptime(0)
     required = current.version if if_version is None else if_version
     with await session.download(ReadRange(name, 0, VERSION_MAX, version, with_details=True)) as download:
         old = expect(Excerpt, download.item)
@@ -139,7 +137,7 @@ async def _write_again(
         if not attributes and not old.file.modified_us:
             # Release 0.4.0 recorded neither date nor attributes. The current ones at least keep a private file private.
             attributes = after_edit(current.attributes)
-        write = Cas(name, old.content, required, exptime, after_overwrite(name, current.attributes, attributes))
+        write = Cas(name, old.content, required, KEEP_EXPTIME, after_overwrite(name, current.attributes, attributes))
         if not download.streamed_bytes:
             return expect(int, await session.call(Proposal((*conditions, write), is_transaction=bool(conditions))))
         with await session.upload((*conditions, write), old.file.size) as upload:

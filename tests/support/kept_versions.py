@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from fileserver.client import Client
+from fileserver.client.session import run
+from fileserver.model.commands import Proposal, Revert
 from tests.support.clusters import noise
 
 
@@ -17,7 +19,8 @@ def use_kept_versions(client: Client, folder: str) -> None:
         client.truncate(name, size_bytes - 1)
         client.set_attributes(name, {"mtime": "5"})
         client.rename(name, f"{name}-renamed")
-        client.revert(name, first)
+        # `Client.revert` refuses the clusters of old releases, which these steps also run against.
+        run(client.session.call(Proposal((Revert(name.encode(), first),))))
         client.copy(name, f"{name}-renamed")
         client.delete(f"{name}-renamed")
         # While the file is patched, a purge has it rewritten in the background, and that would race with these steps.

@@ -63,10 +63,6 @@ class Selection:
             return True
         return bool(self._exclusions.patterns) and self.relative(name) in self._exclusions
 
-    def has_expiring_files(self) -> bool:
-        """Return whether any chosen file has a deadline."""
-        return any(file.deadline_us and not self.leaves_alone(name) for name, file in self._listing.items())
-
     def relative(self, name: Name) -> bytes:
         """Return a path as the patterns see it."""
         return path_of(name)[self._top_bytes :]

@@ -2,8 +2,6 @@
 
 The command `RevertAll` takes a whole folder of limited size. In all other cases, the client compares two listings and
 reverts each file that differs. Either way nothing changes if a mount has locked such a file.
-
-Before cluster version 7, `RevertAll` makes files permanent, so it is used only for folders in which nothing expires.
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError
-from fileserver.client.history.cluster_version import can_keep_deadlines, require_upgraded
+from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, explaining_gaps, find_instant
 from fileserver.client.history.removals import find_removals
@@ -102,7 +100,6 @@ async def revert_all(
 
 async def revert_at_once(session: AnySession, prefix: Name, version: int) -> int:
     """Revert a whole folder with one command, and return how many files have changed."""
-    await require_upgraded(session)  # An older store would ignore the locks of mounts.
     command = RevertAll(prefix, version)
     async with explaining_gaps(session, prefix, version, is_prefix=True):
         return expect(int, await patiently(session, lambda: session.call(Proposal((command,)))))
@@ -118,6 +115,7 @@ async def compare(
     warn: Callable[[str], None] = lambda _: None,
 ) -> Plan:
     """Compare a folder with its past. Raises ClientError, and ValueError for a mistaken pattern."""
+    await require_upgraded(session)
     folder = path_of(prefix[: prefix.rfind(b"/") + 1])
 
     async def list_paths() -> set[bytes]:
@@ -145,16 +143,12 @@ async def compare(
     removals = await find_removals(session, prefix, old_versions)
     changed = [each for each in differences if each.name not in removals.expired]
     _refuse_clashes(then, now, changed)
-    permanent = {each.name for each in changed if not each.new}
-    if await can_keep_deadlines(session):
-        permanent -= removals.with_ttl
-        for each in changed:  # A file that was deleted with a TTL takes the deadline of its successor, even "never".
-            loses_ttl = each.name in removals.with_ttl and each.new is not None and not each.new.deadline_us
-            if loses_ttl and not await _is_same(session, each):
-                permanent.add(each.name)
-        suits_store = removals.expired <= removals.with_ttl  # Otherwise some expired before the upgrade.
-    else:
-        suits_store = not removals.expired and not now.has_expiring_files()
+    permanent = {each.name for each in changed if not each.new} - removals.with_ttl
+    for each in changed:  # A file that was deleted with a TTL takes the deadline of its successor, even "never".
+        loses_ttl = each.name in removals.with_ttl and each.new is not None and not each.new.deadline_us
+        if loses_ttl and not await _is_same(session, each):
+            permanent.add(each.name)
+    suits_store = removals.expired <= removals.with_ttl  # Otherwise some expired before the upgrade.
     if KINDS != (LOCK,):  # The store skips no other kind.
         suits_store = False
     return Plan(changed, then.unknown, sorted(removals.expired), sorted(permanent), suits_store)
@@ -205,7 +199,6 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
     """Revert files in few transactions, and return their number. Raises OutcomeUnknownError if only some are done."""
     if prefix:  # Otherwise a missing permission might show only after the first transactions.
         await session.call(MayWrite(prefix))
-    await require_upgraded(session)
     await refuse_locked(session, [each.name for each in differences])
     if not differences:
         return 0

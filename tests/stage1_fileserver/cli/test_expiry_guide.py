@@ -7,7 +7,7 @@ import re
 import shlex
 import socket
 import time
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -20,7 +20,6 @@ from fileserver.client.sync import revert
 from tests.support.mounts import Mounted, require_mounts
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
-from tests.support.version_6 import servers_at_version_6
 
 pytestmark = pytest.mark.full
 GUIDE = (Path(__file__).parents[3] / "docs" / "expiry.md").read_text()
@@ -101,29 +100,22 @@ def connected():
 
 
 @pytest.fixture(scope="module")
-def latest():
+def connections():
     with connected() as parts:
         yield parts
 
 
-@pytest.fixture(scope="module")
-def version_6():
-    with ExitStack() as stack:
-        with servers_at_version_6():
-            parts = stack.enter_context(connected())
-        yield parts
-
-
 @pytest.fixture
-def scene(request, tmp_path):
-    return Scene(*request.getfixturevalue(getattr(request, "param", "latest")), tmp_path)
-
-
-in_both_versions = pytest.mark.parametrize("scene", ["latest", "version_6"], indirect=True)
+def scene(connections, tmp_path):
+    return Scene(*connections, tmp_path)
 
 
 def copy_earlier_version(it):
     it.s3.copy_object(**it.object, CopySource={**it.object, "VersionId": s3_ids(it)[-1]})
+
+
+def copy_current_version(it):
+    it.s3.copy_object(**it.object, CopySource={**it.object, "VersionId": s3_ids(it)[0]})
 
 
 def delete_latest_version(it):
@@ -190,6 +182,7 @@ KEEPING = [
     "http POST /files/{a}?append",
     "http POST /files/{a}?incr=1",
     lambda it: it.s3.put_object_tagging(**it.object, Tagging={"TagSet": [{"Key": "colour", "Value": "red"}]}),
+    copy_current_version,
     "memcached append {a} 0 0 1|3",
     "memcached prepend {a} 0 0 1|3",
     "memcached incr {a} 1",
@@ -215,8 +208,15 @@ FOLDER_REVERTS = [
     "http POST /revert?prefix={folder}&at={old}",
     "http POST /revert?prefix={folder}&at={old}&exclude=*.tmp",
 ]
-REVERTS = [*FILE_REVERTS, *FOLDER_REVERTS, "fs revert {a} --at {old}", "line revert {a} {old}", copy_earlier_version]
-SINCE_VERSION_7 = ["line revert-all {old} {folder}", delete_latest_version]
+REVERTS = [
+    *FILE_REVERTS,
+    *FOLDER_REVERTS,
+    "fs revert {a} --at {old}",
+    "line revert {a} {old}",
+    "line revert-all {old} {folder}",
+    copy_earlier_version,
+    delete_latest_version,
+]
 
 
 def test_the_examples(scene):
@@ -237,7 +237,7 @@ def test_the_result_never_expires(scene, way):
     scene.assert_ttl(scene.a, 0)
 
 
-@pytest.mark.parametrize("way", KEEPING + SINCE_VERSION_7)
+@pytest.mark.parametrize("way", KEEPING)
 def test_the_deadline_stays(scene, way):
     scene.do(way)
     scene.assert_ttl(scene.a, TTL)
@@ -250,7 +250,6 @@ def test_the_deadline_follows_a_rename(scene, way):
     scene.assert_ttl(scene.b, TTL)
 
 
-@in_both_versions
 @pytest.mark.parametrize("way", REVERTS)
 def test_a_revert_keeps_the_deadline(scene, way):
     scene.do(way)
@@ -258,7 +257,7 @@ def test_a_revert_keeps_the_deadline(scene, way):
     scene.assert_ttl(scene.a, TTL)
 
 
-@pytest.mark.parametrize("way", REVERTS + SINCE_VERSION_7)
+@pytest.mark.parametrize("way", REVERTS)
 def test_a_deleted_file_resumes_its_countdown(scene, way):
     scene.client.delete(scene.a)
     scene.do(way)
@@ -273,7 +272,6 @@ def assert_told_of_permanence(output, caplog):
         assert "restored without an expiry" in f"{output}{caplog.text}"
 
 
-@in_both_versions
 @pytest.mark.parametrize("way", FILE_REVERTS)
 def test_a_revert_from_the_history(scene, way, caplog):
     scene.a = f"no-rule/{scene.a}"
@@ -285,16 +283,6 @@ def test_a_revert_from_the_history(scene, way, caplog):
     assert_told_of_permanence(scene.do(way), caplog)
 
 
-@pytest.mark.parametrize("scene", ["version_6"], indirect=True)
-@pytest.mark.parametrize("way", FILE_REVERTS + FOLDER_REVERTS)
-def test_a_deleted_file_never_becomes_permanent_silently(scene, way, caplog):
-    scene.client.delete(scene.a)
-    output = scene.do(way)
-    if not scene.client.stat(scene.a).expires_in_seconds:
-        assert_told_of_permanence(output, caplog)
-
-
-@in_both_versions
 def test_no_folder_revert_resurrects_an_expired_file(scene, monkeypatch):
     monkeypatch.setattr(removals, "_PAGE_VERSIONS", 2)
     scene.old = scene.client.write(scene.b, "deleted by mistake")
@@ -309,7 +297,6 @@ def test_no_folder_revert_resurrects_an_expired_file(scene, monkeypatch):
         assert scene.client.exists(scene.b)
 
 
-@in_both_versions
 def test_no_folder_revert_replaces_a_file_with_its_expired_predecessor(scene, monkeypatch):
     monkeypatch.setattr(removals, "_PAGE_VERSIONS", 2)
     scene.old = scene.client.write(scene.b, "deleted by mistake")
@@ -348,7 +335,6 @@ def test_a_folder_revert_says_when_a_deleted_file_inherits_permanence(scene):
     assert "without an expiry" not in scene.do("fs revert -r {folder} --at {old}")
 
 
-@in_both_versions
 def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
     async def expire(_session, _names):
         scene.let_expire(scene.a)
@@ -358,7 +344,6 @@ def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
     assert not scene.client.exists(scene.a)
 
 
-@in_both_versions
 def test_the_printed_undo_keeps_the_deadline(scene):
     output = scene.do("fs revert -r {folder} --at {old}")
     scene.fs(re.search(r"to undo that, run .*?(revert .*)", output)[1])
@@ -366,7 +351,6 @@ def test_the_printed_undo_keeps_the_deadline(scene):
     scene.assert_ttl(scene.a, TTL)
 
 
-@in_both_versions
 def test_a_released_lock_does_not_come_back(scene):
     with scene.client.lock(scene.b):
         version = scene.client.stat(scene.b).version
@@ -374,7 +358,6 @@ def test_a_released_lock_does_not_come_back(scene):
         scene.client.revert(scene.b, version)
 
 
-@in_both_versions
 @pytest.mark.parametrize("prefix", ["", "no-rule/"])
 def test_a_held_lock_is_not_replaced(scene, prefix):
     scene.a = prefix + scene.a
@@ -387,7 +370,6 @@ def test_a_held_lock_is_not_replaced(scene, prefix):
         assert scene.client.stat(scene.a).version == lock.version
 
 
-@in_both_versions
 def test_a_partial_restore(scene):
     scene.client.write(scene.b, "1", expires_in_seconds=TTL)
     scene.do("fs backup {backup}")
