@@ -577,12 +577,13 @@ class Node:
     def _is_held_back(self, now_us: int) -> bool:
         """Return whether a leader of an earlier release waits for a missing member before it raises the version.
 
-        Such a leader stays one version below our oldest. It may support the same highest version as we do, so the
-        handshake doesn't identify it. But a leader of this release raises the version at once, so we wait and see.
+        Such a leader stays below our oldest version, but never at the first one. It may support the same highest
+        version as we do, so the handshake doesn't identify it. But a leader of this release raises the version at
+        once, so we wait and see.
         """
         raft = self.raft
         oldest = self.options.versions[0]
-        if self._version.number != oldest.number - 1 or self.replica.applied_index < raft.known_commit_index:
+        if self._version == FIRST_VERSION or self.replica.applied_index < raft.known_commit_index:
             return False
         if self._take_over_term != raft.current_term:
             self._take_over_term = raft.current_term
