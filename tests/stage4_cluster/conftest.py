@@ -33,6 +33,8 @@ RELEASES = {
     "0.8.0": "98549ffe",
 }
 """The commit of each."""
+RELEASE_0_8_WITH_FIXES = "1fe8183e"
+"""A later commit with the cluster version of 0.8.0. Users run it, so it counts as released too."""
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
@@ -143,6 +145,12 @@ def release_0_7(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_8(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.8.0, which has cluster version 7."""
     return _checkout_of(RELEASES["0.8.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_8_with_fixes(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with `RELEASE_0_8_WITH_FIXES`. Its open cluster version differs from ours, so don't opt in."""
+    return _checkout_of(RELEASE_0_8_WITH_FIXES, tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

@@ -30,6 +30,12 @@ from tests.support.released_data import ARCHIVES, unpack
 
 pytestmark = pytest.mark.in_every_sample
 
+RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
+SINCE_0_8 = ["release_0_8", "release_0_8_with_fixes"]
+with_and_without_the_open_version = pytest.mark.parametrize(
+    "variables", [RELEASED_ONLY, {"QUINTET_UNRELEASED": "1"}], ids=["by default", "with the open version"]
+)
+
 WHENS = (b"before", b"after")
 """Changes are made before a snapshot, and after it."""
 TEST_SECONDS_MAX = 120
@@ -128,14 +134,16 @@ async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
     return seen
 
 
+@with_and_without_the_open_version
 @pytest.mark.parametrize(
-    "release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5", "release_0_6", "release_0_7", "release_0_8"]
+    "release", ["release_0_2", "release_0_3", "release_0_4", "release_0_5", "release_0_6", "release_0_7", *SINCE_0_8]
 )
 async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
+    make_cluster: MakeCluster, release: str, variables: dict[str, str], request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     cluster, has_details = make_cluster(1, snapshot_log_bytes=300_000), release != "release_0_2"
     cluster.checkout = checkout = request.getfixturevalue(release)
+    cluster.variables = RELEASED_ONLY
     await cluster.start()
     for when in WHENS:
         await use_every_feature(cluster, when.decode())
@@ -153,6 +161,7 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
         capture_stdout=True,
     )
     cluster.checkout = ROOT
+    cluster.variables = variables
     for _ in range(2):  # The second start finds the raised cluster version.
         await cluster.stop(1)
         await cluster.start(1)
@@ -160,6 +169,7 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
         assert not has_details or await details_in(cluster, with_uploads=True) == details
 
     restored = make_cluster(1)
+    restored.variables = variables
     await restored.start()
     done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
     assert done.returncode == 0, done.stderr
@@ -191,12 +201,18 @@ def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
     return [json.loads(reply.splitlines()[1]) | {"identity": None} for reply in replies]
 
 
+@with_and_without_the_open_version
 @pytest.mark.parametrize(
     ("release", "backup_format"),
-    [("release_0_4", 3), ("release_0_5", 4), ("release_0_6", 4), ("release_0_7", 4), ("release_0_8", 4)],
+    [("release_0_4", 3), *((each, 4) for each in ("release_0_5", "release_0_6", "release_0_7", *SINCE_0_8))],
 )
 async def test_the_kept_versions_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release: str, backup_format: int, request: pytest.FixtureRequest, tmp_path: Path
+    make_cluster: MakeCluster,
+    release: str,
+    backup_format: int,
+    variables: dict[str, str],
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
 ) -> None:
     def past_of(cluster: Cluster) -> list[object]:
         with Client(f"127.0.0.1:{cluster.port(1)}") as client:
@@ -204,6 +220,7 @@ async def test_the_kept_versions_of_an_earlier_release_open(
 
     cluster = make_cluster(1, snapshot_log_bytes=300_000)
     cluster.checkout = checkout = request.getfixturevalue(release)
+    cluster.variables = RELEASED_ONLY
     await cluster.start()
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         use_kept_versions(client, "before/")
@@ -216,12 +233,14 @@ async def test_the_kept_versions_of_an_earlier_release_open(
     assert run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "newer").returncode == 0
     assert (tmp_path / "newer").read_bytes().startswith(b"quintet backup %d\n" % backup_format)
     cluster.checkout = ROOT
+    cluster.variables = variables
     for _ in range(2):  # The second start finds the raised cluster version.
         await cluster.stop(1)
         await cluster.start(1)
         assert past_of(cluster) == expected
 
     restored = make_cluster(1)
+    restored.variables = variables
     await restored.start()
     done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
     assert done.returncode == 0, done.stderr
@@ -233,13 +252,73 @@ async def test_the_kept_versions_of_an_earlier_release_open(
     check_partial_restore(restored, tmp_path / "backup")
 
 
+TTL_SECONDS = 5000
+
+
+def use_expiry(client: Client, folder: str) -> None:
+    """Make the changes that need cluster version 7. Each file ends up with `TTL_SECONDS`."""
+    client.keep(folder)
+    client.increment(f"{folder}counter", -2, expires_in_seconds=TTL_SECONDS)
+    client.increment(f"{folder}counter", 7)
+    client.write(f"{folder}preserved", b"first", expires_in_seconds=TTL_SECONDS)
+    client.write(f"{folder}preserved", b"second", keep_expiry=True)
+    version = client.write(f"{folder}touched", b"content")
+    client.touch(f"{folder}touched", TTL_SECONDS, version=version)
+    client.write(f"{folder}deleted", b"secret", expires_in_seconds=TTL_SECONDS)
+    client.delete(f"{folder}deleted")
+
+
+def check_expiry(client: Client, folder: str) -> None:
+    """Bring back the file that `use_expiry` has deleted, and check all of its files."""
+    deleted = f"{folder}deleted"
+    client.revert(deleted, min(each.version for each in client.versions(deleted)))
+    for name, content in {"counter": b"5", "preserved": b"second", "touched": b"content", "deleted": b"secret"}.items():
+        file = client.read(folder + name)
+        assert file.content == content
+        assert file.expires_in_seconds == pytest.approx(TTL_SECONDS, rel=0.1), name
+
+
+@with_and_without_the_open_version
+@pytest.mark.parametrize("release", SINCE_0_8)
+async def test_counters_and_recorded_ttls_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release: str, variables: dict[str, str], request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster.checkout = checkout = request.getfixturevalue(release)
+    cluster.variables = RELEASED_ONLY
+    await cluster.start()
+    address = f"127.0.0.1:{cluster.port(1)}"
+    with Client(address) as client:
+        use_expiry(client, "in-snapshot/")
+        while "snapshot made" not in cluster.log(1):
+            client.write("filler", noise(2, 50_000))
+        use_expiry(client, "in-log/")
+    command = program_command("fs", "--servers", address, "backup", tmp_path / "backup")
+    await trio.run_process(command, env=program_environment(checkout), capture_stdout=True)
+    await cluster.stop(1)
+    cluster.checkout = ROOT
+    cluster.variables = variables
+    await cluster.start(1)
+
+    restored = make_cluster(1)
+    restored.variables = variables
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    for each in (cluster, restored):
+        with Client(f"127.0.0.1:{each.port(1)}") as client:
+            check_expiry(client, "in-snapshot/")
+            check_expiry(client, "in-log/")
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["release_0_5", "release_0_6", "release_0_7", "release_0_8"])
+@pytest.mark.parametrize("release", ["release_0_5", "release_0_6", "release_0_7", *SINCE_0_8])
 async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_release_open(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     cluster, restored = make_cluster(1, snapshot_log_bytes=300_000), make_cluster(1)
     cluster.checkout = checkout = request.getfixturevalue(release)
+    cluster.variables = RELEASED_ONLY
     await cluster.start()
     address, files = f"127.0.0.1:{cluster.port(1)}", {f"medium/{each}": noise(each, 20_000) for each in range(30)}
     with Client(address) as client:
@@ -261,6 +340,7 @@ async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_rele
     await eventually("content is sealed", has_sealed)
     await cluster.stop(1)
     cluster.checkout = ROOT
+    cluster.variables = {}
     await cluster.start(1)
     await restored.start()
     done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "all/latest")

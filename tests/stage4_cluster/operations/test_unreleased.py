@@ -57,25 +57,40 @@ async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, lat
 
 
 @needs_open_version
+@pytest.mark.parametrize("release", ["latest_release", "release_0_8_with_fixes"])
 @pytest.mark.parametrize(("variables", "expected"), [({}, RELEASED_VERSION), (OPT_IN, SUPPORTED_VERSION)])
-async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, latest_release, variables, expected):
+async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, request, release, variables, expected):
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
-    cluster.checkout = latest_release
+    cluster.checkout = request.getfixturevalue(release)
     await cluster.start()
     cluster.checkout = ROOT
     cluster.variables = variables
+    pasts = {}
+
+    async def let_clients_work(server, folder):
+        with Client(f"127.0.0.1:{cluster.port(server)}") as client:
+            use_kept_versions(client, folder)
+            pasts[folder] = kept_versions_in(client, folder)
+        await eventually("clients continue", partial(more_than, counts, sum(counts) + 30))
+
     with steady_work(cluster, servers=3) as counts:
+        await let_clients_work(1, "before/")
         for server in cluster.ids:
             await cluster.stop(server)
             await eventually("clients continue", partial(more_than, counts, sum(counts) + 30))
             await cluster.start(server)
+            await let_clients_work(server, f"through-{server}/")
         await eventually("the version is in use", partial(uses_version, cluster, 1, expected))
-        await eventually("clients continue", partial(more_than, counts, sum(counts) + 30))
+        await let_clients_work(1, "after/")
+    await cluster.same_everywhere()
+    await cluster.stop(*cluster.ids)
+    await cluster.start()
     await cluster.same_everywhere()
     for server in cluster.ids:
         assert await versions(cluster, server) == (expected, expected)
         with Client(f"127.0.0.1:{cluster.port(server)}") as client:
             assert [int(client.read(f"counter-{number}").content) for number in range(3)] == counts
+            assert {folder: kept_versions_in(client, folder) for folder in pasts} == pasts
 
 
 @needs_open_version
