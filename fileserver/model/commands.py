@@ -354,9 +354,8 @@ class Revert:
 class RevertAll:
     """Make the files with a prefix what they were at a version. The result is the number of files that change.
 
-    Files keep their deadlines, and those that have expired aren't restored. Before cluster version 7, all came back
-    and lost their expiry. The files of locks are neither brought back, replaced nor deleted. Nothing changes if a
-    mount has locked one of the other files, or its SQLite database.
+    Files keep their deadlines, and those that have expired aren't restored. The files of locks are neither brought
+    back, replaced nor deleted. Nothing changes if a mount has locked one of the other files, or its SQLite database.
     """
 
     name: Name

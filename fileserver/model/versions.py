@@ -19,7 +19,7 @@ RELEASED_VERSION: Final = 7
 UNRELEASED_VARIABLE: Final = "QUINTET_UNRELEASED"
 """The environment variable that lets a server go beyond `RELEASED_VERSION`."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
-PREVIOUS_VERSION: Final = 5
+PREVIOUS_VERSION: Final = 7
 """The lowest version in which this release serves. Only the store meets lower ones, when it replays an old log."""
 
 # Version 2
@@ -122,8 +122,6 @@ SECRET_DATES_SINCE: Final = 5
 
 FILE_REVERTS_SPARE_LOCKS_SINCE: Final = 7
 """Reverting a single file neither replaces a held lock nor revives a released one."""
-KEEP_TTL_SINCE: Final = 7
-"""A write can preserve the deadline, and a touch can name a version."""
 REVERTS_KEEP_EXPIRY_SINCE: Final = 7
 """Every way to bring back a version preserves the expiry."""
 TOMBSTONE_TTL_SINCE: Final = 7

@@ -57,7 +57,7 @@ from fileserver.model.commands import (
 from fileserver.model.errors import Error, Reason
 from fileserver.model.queries import GetStatus, Query, Stat
 from fileserver.model.users import Author
-from fileserver.model.versions import KEEP_TTL_SINCE
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
@@ -427,9 +427,10 @@ async def raise_if_unsupported(session: Session, commands: Sequence[Command], re
     else:
         return
     version = status_in(await session.call(GetStatus())).cluster_version
-    if version < KEEP_TTL_SINCE:
+    if version < PREVIOUS_VERSION:
         unsupported = UnsupportedError(
-            f"{feature} needs cluster version {KEEP_TTL_SINCE}, and the cluster uses {version}: upgrade all servers"
+            f"{feature} needs cluster version {PREVIOUS_VERSION}, and the cluster uses {version}: "
+            f"upgrade all servers to release {FIRST_RELEASES[PREVIOUS_VERSION]} or later"
         )
         unsupported.error = refusal.error
         unsupported.name = refusal.name

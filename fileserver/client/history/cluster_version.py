@@ -6,22 +6,22 @@ from fileserver.client.errors import NotAppliedError, UnsupportedError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import status_in
 from fileserver.model.queries import GetStatus, ListFiles
-from fileserver.model.versions import FIRST_RELEASES, REVERTS_KEEP_EXPIRY_SINCE
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 
 
 async def require_upgraded(session: AnySession) -> None:
-    """Raise UnsupportedError if the cluster version is so low that reverts would drop deadlines."""
+    """Raise UnsupportedError if the cluster version is below those in which this release serves."""
     before = status_in(await session.call(GetStatus()))
-    if before.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE:
+    if before.cluster_version >= PREVIOUS_VERSION:
         return
     # A server that has just started reports an outdated version. A read waits until it has caught up.
     await session.call(ListFiles(b"", limit=1))
     status = status_in(await session.call(GetStatus()))
-    if status.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE:
+    if status.cluster_version >= PREVIOUS_VERSION:
         return
     if status.id != before.id or status.leader is None:
         raise NotAppliedError(f"server {status.id} is still catching up with its cluster")
     raise UnsupportedError(
-        f"this needs cluster version {REVERTS_KEEP_EXPIRY_SINCE}, and the cluster uses {status.cluster_version}: "
-        f"start all of its servers with release {FIRST_RELEASES[REVERTS_KEEP_EXPIRY_SINCE]} or later"
+        f"this needs cluster version {PREVIOUS_VERSION}, and the cluster uses {status.cluster_version}: "
+        f"start all of its servers with release {FIRST_RELEASES[PREVIOUS_VERSION]} or later"
     )

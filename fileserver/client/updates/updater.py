@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 from fileserver.client.arguments import Content, encode_content
-from fileserver.client.core.messages import expect, status_in
-from fileserver.client.core.session import Session
-from fileserver.client.errors import NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.core.messages import expect
+from fileserver.client.core.session import Session, raise_if_unsupported
+from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.guesses.targets import lock_error
 from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.client.updates.turns import UpdateQueues, call_function
-from fileserver.model.answers import Excerpt, Metadata
-from fileserver.model.commands import Cas, CasKeepingExpiry, Check, Command, Patch, Proposal
-from fileserver.model.contents import PIECE_BYTES, bytes_of
-from fileserver.model.files import VERSION_MAX, File, after_edit
-from fileserver.model.queries import GetStatus, ReadRange, Stat
-from fileserver.model.versions import KEEP_TTL_SINCE
+from fileserver.model.answers import Excerpt
+from fileserver.model.commands import Cas, CasKeepingExpiry, Command, Proposal
+from fileserver.model.contents import bytes_of
+from fileserver.model.files import VERSION_MAX, after_edit
+from fileserver.model.queries import ReadRange
 
-_VERSION_CACHE_SECONDS: Final = 5.0
 _ATTEMPT_SECONDS_MIN: Final = 0.001
 _BACKOFF_FACTORS: Final = (48, 24, 12, 6)
 """The longest pause after successive conflicts, as a multiple of the time that the attempt took.
@@ -41,9 +38,6 @@ class Updater:
         self._session: Final = session
         self._driver: Final = session.driver
         self._queues: Final = UpdateQueues(session.driver, session.timeout_seconds)
-        self._cluster_version = 0
-        self._version_expires_at = -math.inf
-        self._version_replacements = 0
 
     async def update(self, name: bytes, function: Callable[[bytes], Content], *, create: bool, exptime: int) -> int:
         """Return the file's new version. ``exptime`` applies only to a new file."""
@@ -75,10 +69,8 @@ class Updater:
         with suppress(VersionError, NoSuchFileError):
             if old is None:
                 return await self._send(Cas(name, content, 0, exptime))
-            if await self._can_keep_expiry():
-                attributes = after_edit(old.file.attributes)
-                return await self._send(CasKeepingExpiry(name, content, old.file.version, attributes=attributes))
-            return await self._replace_without_keep(name, old.file, content)
+            attributes = after_edit(old.file.attributes)
+            return await self._send(CasKeepingExpiry(name, content, old.file.version, attributes=attributes))
         return None
 
     async def _read(self, name: bytes, *, missing_ok: bool) -> Excerpt | None:
@@ -89,33 +81,12 @@ class Updater:
                 return None
             raise
 
-    async def _can_keep_expiry(self) -> bool:
-        """Return whether the cluster supports ``keep``. Trying it instead would cost a connection for each refusal."""
-        replacements = self._session.servers.replacements
-        # A cluster's version never falls, but a server that has just restarted could report a lower one.
-        may_have_risen = self._cluster_version < KEEP_TTL_SINCE and self._driver.now() >= self._version_expires_at
-        if may_have_risen or replacements != self._version_replacements:
-            self._cluster_version = status_in(await self._session.call(GetStatus())).cluster_version
-            self._version_expires_at = self._driver.now() + _VERSION_CACHE_SECONDS
-            self._version_replacements = replacements
-        return self._cluster_version >= KEEP_TTL_SINCE
-
-    async def _replace_without_keep(self, name: bytes, old: File, content: bytes) -> int:
-        """Replace a file before cluster version 7, and preserve its expiry as well as that version allows.
-
-        A patch leaves the deadline alone, but can't shorten a file. Adding a truncation won't do, because watches
-        report each step of a transaction, and would deliver content that no function has returned. So in that case
-        the TTL is written back, after reading it as late as possible.
-        """
-        fits_patch = old.size <= len(content) <= PIECE_BYTES
-        # Watches report the patch of an empty file as an append. Only an existing deadline is worth that surprise.
-        if fits_patch and (old.size or old.deadline_us):
-            return await self._send(Check(name, old.version), Patch(name, 0, content, 0))
-        current = expect(Metadata, await self._session.call(Stat(name))).file
-        return await self._send(Cas(name, content, old.version, current.exptime(0), after_edit(old.attributes)))
-
-    async def _send(self, *commands: Command) -> int:
-        return expect(int, await self._session.call(Proposal(commands, is_transaction=len(commands) > 1)))
+    async def _send(self, command: Command) -> int:
+        try:
+            return expect(int, await self._session.call(Proposal((command,))))
+        except BadRequestError as refusal:
+            await raise_if_unsupported(self._session, (command,), refusal)
+            raise
 
     async def _back_off(self, conflicts: int, attempt_seconds: float, left_seconds: float) -> None:
         """Pause for a random time. Attempts conflict when they overlap, so their duration sets the scale."""

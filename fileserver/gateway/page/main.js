@@ -34,7 +34,7 @@ const servers = new Servers(login);
 const rights = new Rights(servers, settings);
 const cluster = new Cluster(servers);
 const history = new History(servers);
-const files = new Files(servers, cluster, settings);
+const files = new Files(servers, settings);
 const kept = new Kept(servers, files);
 const uploads = new Uploads(servers, cluster, files);
 

@@ -27,7 +27,6 @@ the question arrives. If these two are a quorum, as with three voters, a round w
 * **Erased disks** are the one way to lose a saved term. Such a follower would answer a replaced leader's round too, so
   both kinds of read rely on that leader having stepped down (:mod:`statemachine.roles.candidacy`). Questions don't
   count as contact, so they can't postpone that.
-* **Followers of 0.6.0 and 0.7.0** ask by the same rules, and the messages are the same.
 * **The cluster clock.** The node adds the leader's reading to the answer, and the follower uses it to set back a clock
   that runs ahead. That requires only that the reading is taken after the question was sent, which needs no round.
 

@@ -61,13 +61,12 @@ def test_a_build_with_an_open_cluster_version_is_a_development_build():
         assert __version__ == f"{release}.dev0"
 
 
-def test_a_build_shares_a_cluster_with_the_release_before_the_latest():
-    """Users who update their checkout to get a release get the later commits too."""
-    assert RELEASED_VERSION - PREVIOUS_VERSION in {1, 2}, "see docs/development/releases.md"
+def test_a_build_shares_a_cluster_with_the_release_before_its_own():
+    assert SUPPORTED_VERSION - PREVIOUS_VERSION in {1, 2}, "see docs/development/releases.md"
 
 
 def test_the_recipes_use_the_open_cluster_version():
-    versions = re.findall(r"(?:since=|VERSION_)(\d+)", (ROOT / "docs/development/extending.md").read_text())
+    versions = re.findall(r"(?:since=|_SINCE: Final = )(\d+)", (ROOT / "docs/development/extending.md").read_text())
     assert {*map(int, versions)} == {SUPPORTED_VERSION}
 
 

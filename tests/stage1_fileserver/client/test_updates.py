@@ -10,10 +10,8 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from fileserver import testing
 from fileserver.client import (
     AsyncClient,
-    BadRequestError,
     Client,
     NoSuchFileError,
     NotAppliedError,
@@ -21,7 +19,6 @@ from fileserver.client import (
     VersionError,
 )
 from tests.support.scripted_server import Script, in_thread, scripted
-from tests.support.version_6 import servers_at_version_6
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -185,19 +182,16 @@ def test_an_update_that_always_loses_gives_up(client, servers):
     assert client.read("a").content == b"inner"
 
 
-def test_an_update_is_one_write_at_cluster_version_6():
-    with servers_at_version_6(), testing.cluster() as cluster, Client(cluster.servers) as client:
-        for old, new in (b"", b"1"), (b"9", b"10"), (b"-1", b"0"):
-            client.write("a", old, attributes={"colour": "red", "mtime": "1"})
-            with client.watch("a") as changes:
-                version = client.update("a", AddOne(lambda: client.touch("a", 3600)))
-                change = next(each for each in changes if each.what == "write")
-            assert change.version == version
-            assert change.content == new
-            assert client.info("a").attributes == {"colour": "red"}
-            assert expires_in_an_hour(client, "a")
-        with pytest.raises(BadRequestError, match="needs cluster version 7"):
-            client.write("a", "", keep_expiry=True)
+def test_an_update_is_one_write(client):
+    for old, new in (b"", b"1"), (b"9", b"10"), (b"-1", b"0"):
+        client.write("a", old, attributes={"colour": "red", "mtime": "1"})
+        with client.watch("a") as changes:
+            version = client.update("a", AddOne(lambda: client.touch("a", 3600)))
+            change = next(each for each in changes if each.what == "write")
+        assert change.version == version
+        assert change.content == new
+        assert client.info("a").attributes == {"colour": "red"}
+        assert expires_in_an_hour(client, "a")
 
 
 async def test_the_syntax_error_of_an_earlier_release_is_explained():

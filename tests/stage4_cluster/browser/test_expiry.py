@@ -1,9 +1,8 @@
-"""What the web page does to deadlines and locks, at the latest cluster version and at version 6."""
+"""What the web page does to deadlines and locks."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, nullcontext
 
 import pytest
 from playwright.sync_api import Browser, Locator, Page, Route, expect
@@ -12,19 +11,11 @@ from fileserver import testing
 from fileserver.client import Client
 from tests.support.browser import PATIENCE_SECONDS
 from tests.support.gateway import Web
-from tests.support.version_6 import servers_at_version_6
-
-
-@pytest.fixture(scope="module", params=["latest", "version 6"])
-def is_version_6(request: pytest.FixtureRequest) -> bool:
-    return request.param == "version 6"
 
 
 @pytest.fixture(scope="module")
-def server(is_version_6: bool) -> Iterator[testing.Cluster]:
-    with ExitStack() as stack:
-        with servers_at_version_6() if is_version_6 else nullcontext():
-            cluster = stack.enter_context(testing.cluster())
+def server() -> Iterator[testing.Cluster]:
+    with testing.cluster() as cluster:
         yield cluster
 
 
@@ -83,7 +74,7 @@ def test_an_upload_respects_a_touch_during_its_question(page: Page, client: Clie
     assert ttl(web, "upload/a") > 4000
 
 
-def test_saving_preserves_the_deadline(page: Page, client: Client, web: Web, is_version_6: bool) -> None:
+def test_saving_preserves_the_deadline(page: Page, client: Client, web: Web) -> None:
     def touch_first(route: Route) -> None:
         if route.request.method == "PUT":
             client.touch("edited", 5000)
@@ -92,10 +83,7 @@ def test_saving_preserves_the_deadline(page: Page, client: Client, web: Web, is_
     client.write("edited", "one", expires_in_seconds=100)
     page.goto("/#/file/edited?edit")
     page.get_by_label("Text").fill("two")
-    if is_version_6:  # The fallback can't notice a touch while its request is in flight.
-        client.touch("edited", 5000)
-    else:
-        page.route("**/files/edited", touch_first)
+    page.route("**/files/edited", touch_first)
     press(page, "Save")
     expect_notice(page, "Saved edited")
     assert ttl(web, "edited") > 4000
@@ -124,11 +112,7 @@ def test_a_restored_file_is_not_silently_permanent(page: Page, client: Client, w
     assert ttl(web, "token") > 3000
 
 
-def test_a_file_that_replaces_its_permanent_successor_is_not_silently_permanent(
-    page: Page, client: Client, is_version_6: bool
-) -> None:
-    if is_version_6:
-        pytest.skip("deletions record no TTL before cluster version 7")
+def test_a_file_that_replaces_its_permanent_successor_is_not_silently_permanent(page: Page, client: Client) -> None:
     client.keep("reused")
     client.write("reused", "secret", expires_in_seconds=100)
     client.delete("reused")

@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from fileserver.client import Client
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.client import BadRequestError, Client
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import connected
@@ -40,18 +41,15 @@ async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
     return text in cluster.log(server_id)
 
 
-@pytest.mark.parametrize(("release", "version"), [("release_0_6", 5), ("release_0_7", 6)])
-async def test_clients_notice_no_rolling_upgrade(
-    make_cluster: MakeCluster, release: str, version: int, request: pytest.FixtureRequest
-) -> None:
+async def test_clients_notice_no_rolling_upgrade(make_cluster: MakeCluster, previous_release: Path) -> None:
     """Every server has the same past, whichever release has proposed and applied the changes."""
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
-    cluster.checkout = previous_release = request.getfixturevalue(release)
+    cluster.checkout = previous_release
     await cluster.start()
     expected = {}
     with steady_work(cluster, servers=3) as counts:
         for step, (server, checkout) in enumerate(((1, ROOT), (2, ROOT), (2, previous_release), (2, ROOT), (3, ROOT))):
-            await eventually("the old version is in use", lambda it=server: uses_version(cluster, it, version))
+            await eventually("the old version is in use", lambda it=server: uses_version(cluster, it, PREVIOUS_VERSION))
             with Client(f"127.0.0.1:{cluster.port(server)}") as client:
                 use_kept_versions(client, f"{step}/")
                 expected[f"{step}/"] = kept_versions_in(client, f"{step}/")
@@ -90,34 +88,6 @@ async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, p
         assert re.match(refusal.encode(), await client.ask(NEW_REQUEST))
 
 
-@pytest.mark.parametrize("leader", [1, 2], ids=["led by this release", "led by 0.7.0"])
-async def test_the_version_rises_as_far_as_all_members_support(
-    make_cluster: MakeCluster, release_0_6: Path, release_0_7: Path, leader: int
-) -> None:
-    async def upgrade(server: int, checkout: Path) -> None:
-        cluster.checkout = checkout
-        await cluster.stop(server)
-        await cluster.start(server)
-
-    async def hand_over() -> bool:
-        async with connected(cluster.port(await cluster.leader())) as client:
-            await client.ask(b"leader %d\r\n" % leader)
-        return await cluster.leader() == leader
-
-    cluster = make_cluster(3)
-    cluster.checkout = release_0_6
-    await cluster.start()
-    await eventually("the old version is in use", lambda: uses_version(cluster, 1, 5))
-    await upgrade(1, ROOT)
-    await upgrade(2, release_0_7)
-    await eventually("the chosen server leads", hand_over)
-    await upgrade(3, ROOT)
-    await eventually("the version of 0.7.0 is in use", lambda: uses_version(cluster, 1, 6))
-    await cluster.same_everywhere()
-    await upgrade(2, ROOT)
-    await eventually("the cluster version rises", lambda: has_risen(cluster))
-
-
 async def test_a_server_that_has_not_caught_up_refuses_nothing_for_good(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3)
     cluster.prefix = WITH_A_NEW_COMMAND
@@ -128,17 +98,28 @@ async def test_a_server_that_has_not_caught_up_refuses_nothing_for_good(make_clu
 
 
 @pytest.mark.parametrize("unreleased", ["", "1"], ids=["by default", "with the open version"])
-@pytest.mark.parametrize("release", ["release_0_6", "release_0_7"])
-async def test_a_cluster_that_has_never_been_complete_is_upgraded(
-    make_cluster: MakeCluster, release: str, unreleased: str, request: pytest.FixtureRequest
+@pytest.mark.parametrize(("first_release", "version"), [("release_0_8", 5), ("release_0_7", 6)])
+async def test_a_cluster_that_a_missing_member_holds_back_is_upgraded(
+    make_cluster: MakeCluster,
+    release_0_8: Path,
+    first_release: str,
+    version: int,
+    unreleased: str,
+    request: pytest.FixtureRequest,
 ) -> None:
-    """A leader of these releases stays at version 4 until it has seen all members."""
+    """A leader of 0.8.0 stays at version 5 or 6 until it has seen all members."""
     cluster = make_cluster(5, **QUICK_ELECTIONS)
-    cluster.checkout = request.getfixturevalue(release)
-    cluster.variables = {"QUINTET_UNRELEASED": unreleased}
+    if first_release != "release_0_8":
+        cluster.checkout = request.getfixturevalue(first_release)
+        await cluster.start()
+        for server in cluster.ids:
+            await eventually("the old version is in use", partial(uses_version, cluster, server, version))
+        await cluster.stop(*cluster.ids)
+    cluster.checkout = release_0_8
     await cluster.start(1, 2, 3, 4)
     follower = min({1, 2} - {await cluster.leader()})
-    await eventually("it serves", lambda: uses_version(cluster, follower, PREVIOUS_VERSION - 1))
+    await eventually("it serves", lambda: uses_version(cluster, follower, version))
+    cluster.variables = {"QUINTET_UNRELEASED": unreleased}
     cluster.checkout = ROOT
     await cluster.stop(follower)
     await cluster.start(follower)
@@ -147,15 +128,15 @@ async def test_a_cluster_that_has_never_been_complete_is_upgraded(
     await cluster.same_everywhere()
 
 
-@pytest.mark.parametrize("release", ["release_0_5", "release_0_7"])
-async def test_commands_refuse_a_cluster_at_version_4_and_change_nothing(
-    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
+@pytest.mark.parametrize(("release", "version"), [("release_0_5", 4), ("release_0_7", 6), ("release_0_8", 5)])
+async def test_commands_refuse_an_older_cluster_and_change_nothing(
+    make_cluster: MakeCluster, release: str, version: int, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     old_cluster = make_cluster(3, **QUICK_ELECTIONS)
     old_cluster.checkout = request.getfixturevalue(release)
-    running = (1, 2, 3) if release == "release_0_5" else (1, 2)
+    running = (1, 2) if release == "release_0_8" else (1, 2, 3)
     await old_cluster.start(*running)
-    await eventually("version 4 is in use", lambda: uses_version(old_cluster, 1, 4))
+    await eventually("the old version is in use", lambda: uses_version(old_cluster, 1, version))
     new_cluster = make_cluster(1, **QUICK_ELECTIONS)
     await new_cluster.start()
     old = f"127.0.0.1:{old_cluster.port(1)}"
@@ -167,7 +148,9 @@ async def test_commands_refuse_a_cluster_at_version_4_and_change_nothing(
         assert run_program("fs", "--servers", old, "backup", backup).returncode == 0
         second = client.write("docs/a", b"second")
         for command in (
+            f"{old} revert docs/a --version {first}",
             f"{old} revert -r docs/ --at {first}",
+            f"{old} revert -r docs/ --at {first} --dry-run",
             f"{old} revert -r docs/ --at {first} --exclude b",
             f"{old} revert -r docs/a --at {first}",
             f"{old} restore {backup}",
@@ -178,14 +161,19 @@ async def test_commands_refuse_a_cluster_at_version_4_and_change_nothing(
             done = run_program("fs", "--servers", *command.split())
             assert done.returncode == 2, command
             assert "start all of its servers with release" in done.stderr, command
+        with pytest.raises(BadRequestError, match=f"needs cluster version 7, .* release {PREVIOUS_RELEASE} or later"):
+            client.update("docs/a", lambda _: b"third")
         assert client.stat("docs/a").version == second
     with Client(new) as client:
         assert not client.list()
 
 
-async def test_an_older_release_needs_all_servers_stopped(make_cluster: MakeCluster, release_0_5: Path) -> None:
+@pytest.mark.parametrize("release", ["release_0_5", "release_0_7"])
+async def test_an_older_release_needs_all_servers_stopped(
+    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest
+) -> None:
     cluster = make_cluster(3, **QUICK_ELECTIONS)
-    cluster.checkout = release_0_5
+    cluster.checkout = old_release = request.getfixturevalue(release)
     await cluster.start()
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         client.write("old", b"content")
@@ -193,14 +181,45 @@ async def test_an_older_release_needs_all_servers_stopped(make_cluster: MakeClus
     await cluster.stop(1)
     cluster.launch(1)
     for server in (1, 2):
-        await eventually(
-            "it says why", lambda it=server: has_logged(cluster, it, f"through release {PREVIOUS_RELEASE}")
-        )
+        await eventually("it says why", partial(has_logged, cluster, server, f"through release {PREVIOUS_RELEASE}"))
+
+    cluster.checkout = old_release  # The mistake can be undone.
+    await cluster.stop(1)
+    await cluster.start(1)
+    await cluster.same_everywhere()
+
+    cluster.checkout = ROOT
     cluster.kill(*cluster.ids)
     await cluster.start(1, 2)
     use_features(cluster, 1)
     with Client(f"127.0.0.1:{cluster.port(1)}") as client:
         assert client.read("old").content == b"content"
+
+
+@pytest.mark.usefixtures("released_only")
+async def test_changes_wait_until_old_data_has_reached_the_previous_version(
+    make_cluster: MakeCluster, release_0_7: Path
+) -> None:
+    """They arrive while the store is still at version 6, which lacks `keep` and reverts files without their expiry."""
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster.checkout = release_0_7
+    await cluster.start()
+    await eventually("the old version is in use", partial(uses_version, cluster, 1, 6))
+    with Client(f"127.0.0.1:{cluster.port(1)}") as client:
+        client.keep("a/")
+        first = client.write("a/token", b"1", expires_in_seconds=5000)
+        client.write("a/token", b"2", expires_in_seconds=5000)
+    await cluster.stop(*cluster.ids)
+    cluster.checkout = ROOT
+    cluster.launch(1)
+    assert (await versions(cluster, 1))[0] < PREVIOUS_VERSION
+    async with connected(cluster.port(1)) as early:
+        await early.send(b"revert-all %d a/\r\nwrite a/token 1 keep\r\n3\r\n" % first)
+        await cluster.start(2)
+        assert await early.replies(2) == [b"OK 1\r\n", b"OK %d\r\n" % (first + 3)]
+    assert await versions(cluster, 1) == (PREVIOUS_VERSION, RELEASED_VERSION)
+    with Client(f"127.0.0.1:{cluster.port(1)}") as client:
+        assert client.stat("a/token").expires_in_seconds == pytest.approx(5000, rel=0.1)
 
 
 async def test_an_old_release_stays_out_once_the_version_has_risen(

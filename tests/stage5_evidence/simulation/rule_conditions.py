@@ -96,8 +96,6 @@ CONDITIONS = (
         "updaters=4 keepers=1 clients=1",
         ("deadlines: ", "updaters", "Counter", "counter", "COUNTER", "file_state: "),
     ),
-    Conditions(20, "updaters=4 keepers=1 clients=1 old-servers=1", ("last_without_tombstone_ttl",)),
-    Conditions(10, "keepers=6 clients=4 think-us=100000 files=2 old-servers=1", ("unless self.cluster_version >=",)),
     Conditions(20, "services=3 clients=1", ("services",)),
 )
 EXCUSED = (

@@ -29,12 +29,6 @@ export class Cluster extends EventTarget {
     this.#ask();
   }
 
-  /** Return the cluster version that the page's server has reached, or 0 if it doesn't say. */
-  async version() {
-    const { id, servers } = this.state ?? (await this.#servers.request("cluster", { as: "json" })).body;
-    return servers.find((server) => server.id === id)?.status?.cluster_version ?? 0;
-  }
-
   #pause() {
     clearTimeout(this.#timer);
     this.#before = null;

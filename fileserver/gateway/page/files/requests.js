@@ -15,8 +15,6 @@ const COMPARED_BYTES = 8 << 20;
  */
 
 const LISTED_AT_ONCE = 10_000;
-/** The first cluster version that accepts `Expires-In: keep`. */
-const KEEP_VERSION = 7;
 
 /** The file has changed, or was created or deleted, since the user saw it. */
 export class Conflict extends Error {
@@ -29,12 +27,10 @@ export class Conflict extends Error {
 
 export class Files {
   #servers;
-  #cluster;
   #settings;
 
-  constructor(servers, cluster, settings) {
+  constructor(servers, settings) {
     this.#servers = servers;
-    this.#cluster = cluster;
     this.#settings = settings;
   }
 
@@ -120,7 +116,7 @@ export class Files {
    * @throws {Conflict}
    */
   async write(path, content, version, mode = null) {
-    const headers = await this.writeHeaders(path, version);
+    const headers = this.writeHeaders(version);
     const answer = await this.#servers.request(fileTarget(path), {
       method: "PUT",
       headers: { ...headers, "Keep-Attributes": "true", ...(mode && { "File-Mode": mode }) },
@@ -210,14 +206,10 @@ export class Files {
     return { ...this.clientName(), ...condition };
   }
 
-  /** Return the `headers` of a write that preserves the file's deadline. Call this just before sending it. */
-  async writeHeaders(path, version) {
+  /** Return the `headers` of a write that preserves the file's deadline. */
+  writeHeaders(version) {
     const headers = this.headers(version);
-    if (version === null) return headers;
-    if ((await this.#cluster.version()) >= KEEP_VERSION) return { ...headers, "Expires-In": "keep" };
-    // An older cluster has to be sent the remaining time, which misses any change of the expiry during the write.
-    const current = await this.info(path);
-    return { ...headers, ...expiry(current?.expiresAtMs ?? null) };
+    return version === null ? headers : { ...headers, "Expires-In": "keep" };
   }
 
   /** Return the header that says who makes a change. */

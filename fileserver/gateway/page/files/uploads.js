@@ -123,9 +123,8 @@ export class Uploads {
     if (file.size > limit) throw new Error(`It has ${size(file.size)}; the cluster accepts up to ${size(limit)}.`);
     if (whyInvalidPath(path) !== null) throw new Error(whyInvalidPath(path));
     const show = (sent) => this.#progress.advance(upload, sent);
-    const writeHeaders = await files.writeHeaders(path, version);
     const sendTo = (base, givenUp) => {
-      const headers = { ...servers.headers(base, "PUT"), ...writeHeaders };
+      const headers = { ...servers.headers(base, "PUT"), ...files.writeHeaders(version) };
       return send(new URL(fileTarget(path), base), file, headers, show, [givenUp, cancelled]);
     };
     show(0);

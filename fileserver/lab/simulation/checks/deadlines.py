@@ -3,10 +3,6 @@
 The model judges single commands. An operation such as ``update`` sends several, which can all be executed correctly
 and still undo another client's ``touch``. So these checks ignore the commands, and compare each file just before and
 just after the operation changed it.
-
-Before cluster version 7, a client has to write back the TTL that it has read. It may then round a deadline or undo a
-concurrent ``touch``, but the TTL must be one that the replaced version had at some time. A folder revert then
-misses a deadline that is set while it runs, and an expiry that the history has forgotten.
 """
 
 from __future__ import annotations
@@ -59,16 +55,12 @@ class Intent:
 class DeadlineChecker:
     """Checks concurrent calls with one intent, by a client that does nothing else. Methods raise `Violation`."""
 
-    def __init__(
-        self, model: FilesModel, since_index: int, client: bytes, intent: Intent, *, may_fall_back: bool
-    ) -> None:
+    def __init__(self, model: FilesModel, since_index: int, client: bytes, intent: Intent) -> None:
         """Begin before the first call, when ``since_index`` is the last entry that was applied."""
         self._model: Final = model
         self._since_index: Final = since_index
         self._client: Final = client
         self._intent: Final = intent
-        self._may_fall_back: Final = may_fall_back
-        """Whether the client may believe that the cluster version is below 7."""
 
     def check(self, results: Sequence[int], unknown: int) -> None:
         """Check all changes, given the results of the successful calls and the number of unknown outcomes."""
@@ -104,7 +96,7 @@ class DeadlineChecker:
             raise Violation(f"{what} should have left the file alone: {self._intent} led to {step}")
         if not self._has_right_content(name, step):
             raise Violation(f"{what} left the wrong content: {self._intent} led to {step}")
-        if not self._has_right_deadline(name, step):
+        if not self._has_right_deadline(step):
             raise Violation(f"{what} left the wrong deadline: {self._intent} led to {step}")
 
     def _is_allowed(self, name: bytes, step: Step) -> bool:
@@ -119,8 +111,6 @@ class DeadlineChecker:
 
     def _resurrects(self, name: bytes, step: Step) -> bool:
         """Return whether a folder revert brings back a file whose only end since that instant was its expiry."""
-        if self._intent.version < self._model.last_without_tombstone_ttl:
-            return False
         ends = [
             change.what
             for version, change in self._model.changes.items()
@@ -148,22 +138,16 @@ class DeadlineChecker:
                     if version < after.version
                 )
 
-    def _has_right_deadline(self, name: bytes, step: Step) -> bool:
+    def _has_right_deadline(self, step: Step) -> bool:
         intent = self._intent
         deadline_us = step.after.deadline_us
         requested_us = step.clock_us + intent.seconds * 1_000_000 if intent.seconds else 0
         if intent.verb in (Verb.TOUCH, Verb.TOUCH_VERSION):
             return deadline_us == requested_us
         if step.before.version and step.after.version:
-            return deadline_us == step.before.deadline_us or (self._may_fall_back and self._is_fallback(name, step))
+            return deadline_us == step.before.deadline_us
         if intent.verb in (Verb.UPDATE, Verb.INCREMENT):
             return deadline_us == requested_us
         if intent.verb in (Verb.WRITE, Verb.CAS):
             return not deadline_us
         return True  # A revert has deleted the file, or has brought back a deleted one.
-
-    def _is_fallback(self, name: bytes, step: Step) -> bool:
-        """Return whether the new TTL is the best that the client of an older cluster can do."""
-        is_unseen = self._intent.verb is Verb.REVERT_FOLDER and step.before.index > self._since_index
-        states = [each.before for each in self._model.steps[name] if each.before.version == step.before.version]
-        return is_unseen or any(state.may_have_left(step.after.seconds_left) for state in states)

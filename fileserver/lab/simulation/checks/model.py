@@ -57,13 +57,7 @@ from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
-from fileserver.model.versions import (
-    FILE_REVERTS_SPARE_LOCKS_SINCE,
-    PREVIOUS_VERSION,
-    REVERTS_KEEP_EXPIRY_SINCE,
-    SUPPORTED_VERSION,
-    TOMBSTONE_TTL_SINCE,
-)
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 from fileserver.store.formats.batches import decode_batch
 
@@ -187,8 +181,6 @@ class FilesModel:
         self.cluster_version = PREVIOUS_VERSION
         self._ttls: dict[int, int] = {}
         """For each removal of an expiring file, by version: the seconds that the file gets if it comes back."""
-        self.last_without_tombstone_ttl = 0
-        """The last change that was made before the store could preserve deadlines and record expiries."""
         self.clock_us = 0
         self.last_backup_us = 0
         self.first_date_us = self.first_date_index = 0
@@ -474,8 +466,6 @@ class FilesModel:
         """Make the change that has the next version, and return that."""
         old = self.past[name][-1]
         self.version += 1
-        if self.cluster_version < TOMBSTONE_TTL_SINCE:
-            self.last_without_tombstone_ttl = self.version
         self.replaced.pop(self.version, None)  # An undone change may have had this version.
         self.moved.pop(self.version, None)
         self.links.discard(self.version)
@@ -902,18 +892,17 @@ class FilesModel:
         if isinstance(command, c.Revert):
             now = self.past[name][-1]
             revives_lock = not now.version and LOCK_MARK in file.attributes
-            if (now.is_held_lock or revives_lock) and self.cluster_version >= FILE_REVERTS_SPARE_LOCKS_SINCE:
+            if now.is_held_lock or revives_lock:
                 return Invalid(Reason.REVERT_OF_LOCK)
             return self._revert(index, name, file, self._reverted_deadline(name, file))
         file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
         copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
-        if command.target == name and self.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE:
+        if command.target == name:
             copy = attrs.evolve(copy, deadline_us=self._reverted_deadline(name, file))
         return self._link(index, command.target, copy, is_moved=False)
 
     def _note_ttl(self, duration_us: int) -> None:
-        if self.cluster_version >= TOMBSTONE_TTL_SINCE:
-            self._ttls[self.version] = max(-(-duration_us // 1_000_000), 1)
+        self._ttls[self.version] = max(-(-duration_us // 1_000_000), 1)
 
     def _removal_of(self, name: bytes, file: FileState) -> int:
         """Return the first tombstone after a version; 0 if there is none."""
@@ -926,7 +915,7 @@ class FilesModel:
 
     def _reverted_deadline(self, name: bytes, file: FileState) -> int:
         current = self.past[name][-1]
-        if not current.version and self.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE:
+        if not current.version:
             just_removed = (it.old for it in reversed(self._effects) if it.name == name and it.old.version)
             current = next(just_removed, current)
         if current.version:
@@ -967,10 +956,8 @@ class FilesModel:
         for name, then in changed.items():
             if then is None:
                 self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
-            elif self.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE:
-                self._revert(index, name, then, self._reverted_deadline(name, then))
             else:
-                self._revert(index, name, then, 0)
+                self._revert(index, name, then, self._reverted_deadline(name, then))
         return self.version - before
 
     def _in_use(self, name: bytes) -> Error | None:
@@ -1039,7 +1026,7 @@ class FilesModel:
         previous = remaining[-1].file if remaining else None
         if previous:
             deadline_us = self._deadline(self._ttls.get(command.id, 0))
-            if file.version and self.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE:
+            if file.version:
                 deadline_us = file.deadline_us
             restored = attrs.evolve(previous, deadline_us=deadline_us, renamed_us=self._date_us, made_by=0)
             self._link(index, name, restored, is_moved=False)

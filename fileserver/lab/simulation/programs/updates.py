@@ -12,13 +12,10 @@ from fileserver.lab.simulation.checks.deadlines import DeadlineChecker, Intent, 
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
-from fileserver.model.versions import KEEP_TTL_SINCE
 
 WEIGHTS: Final = dict.fromkeys(Verb, 1) | {Verb.UPDATE: 3, Verb.INCREMENT: 2, Verb.TOUCH: 3, Verb.REVERT_FOLDER: 2}
 NUMBERS: Final = (1, 1, 1, 7, -30, 2**63 - 1)
 SECONDS: Final = (0, 1, 1, 1, 3)
-UPGRADE_NOTICED_SECONDS: Final = 5
-"""How long a client may cache the cluster version."""
 
 
 class UpdatingProgram(Program):
@@ -29,18 +26,13 @@ class UpdatingProgram(Program):
         self._client_name = b"updater-%d" % number
         super().__init__(environment, servers, f"updater-{number}", self._client_name)
         self._client = Operations(self._session)
-        self._notices_upgrade_at = 0.0
         environment.consistency.updaters.add(self._client_name)
 
     async def _round(self) -> None:
         consistency = self._environment.consistency
         model = consistency.model
         intent = self._any_intent()
-        is_old_cluster = model.cluster_version < KEEP_TTL_SINCE
-        may_fall_back = is_old_cluster or self._driver.now() < self._notices_upgrade_at
-        checker = DeadlineChecker(
-            model, consistency.applied_index, self._client_name, intent, may_fall_back=may_fall_back
-        )
+        checker = DeadlineChecker(model, consistency.applied_index, self._client_name, intent)
         results: list[int] = []
         errors: list[ClientError] = []
 
@@ -56,8 +48,6 @@ class UpdatingProgram(Program):
         tasks = [self._driver.spawn(call, intent.verb.value) for _ in range(count)]
         for task in tasks:
             await task.join()
-        if is_old_cluster:
-            self._notices_upgrade_at = self._driver.now() + UPGRADE_NOTICED_SECONDS
         outcomes = [*results, *(type(error).__name__ for error in errors)]
         self._tell(intent.verb.value, f"{intent.name.decode()}: {outcomes}")
         unknown = sum(isinstance(error, OutcomeUnknownError) for error in errors)

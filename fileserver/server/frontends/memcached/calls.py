@@ -47,8 +47,6 @@ class ChangeCall:
     """The value of a storage command, until it is known not to be a sign-in. None if it is too large for a batch."""
     is_set: bool = False
     """Whether the command is `set`, the only one that can sign in."""
-    fallback: ChangeCall | None = None
-    """Replaces a step that follows a lookup if the cluster version is too low for its command."""
 
 
 @value

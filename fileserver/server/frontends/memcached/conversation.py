@@ -131,7 +131,7 @@ class MemcachedConversation(Conversation[Call]):
         service = self._service
         calls = self.input.requests
         proposals = [*first.proposals]
-        # The service's `recent_commands` need no check here, because `_supported` has replaced those that are too new.
+        # The service's `recent_commands` need no check here, because no memcached command uses them.
         is_restricted = service.is_restricted or self.input.follows_timeout
         if type(proposals[0].commands[0]) is Flush and not self._allow_flush:
             self._reject(first, _FLUSH_REFUSED)
@@ -241,19 +241,11 @@ class MemcachedConversation(Conversation[Call]):
             return None if found is None else encode_error(cast("Error", found))
         reply = lookup.reply(found.files, found.clock_us)
         if isinstance(reply, _STEPS):
-            self._continue_with(self._supported(reply))
+            self._continue_with(reply)
             return b""
         if lookup.rest is not None:
             self._continue_with(lookup.rest())
         return self._begin_reply(reply)
-
-    def _supported(self, step: Call) -> Call:
-        """Return a step, or its fallback if the cluster can't execute it yet."""
-        if not isinstance(step, ChangeCall) or step.fallback is None:
-            return step
-        if step.proposals[0].is_too_new_for(self._service.store.cluster_version):
-            return step.fallback
-        return step
 
     def _sign_in_or_store(self, change: ChangeCall) -> bytes | None:
         """Sign in with the value of a storage command, or go on to store it."""

@@ -16,7 +16,6 @@ from fileserver.model.commands import EXPIRE_NOW, KEEP_EXPTIME, Cas, Delete, Ext
 from fileserver.model.contents import Content
 from fileserver.model.errors import Error, NotFound, WrongVersion
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, flags_of
-from fileserver.model.values import replace
 from fileserver.server.frontends.memcached import storing
 from fileserver.server.frontends.memcached.calls import ChangeCall, Immediate, Lookup, Outcome, Step, change
 from fileserver.server.frontends.memcached.classic_commands import Parse, ParseStorage, always
@@ -145,16 +144,14 @@ def _storing(
     def stored(version: int) -> Reply:
         return b"" if "q" in line.flags else line.reply(b"HD", _version_only(version))
 
-    def store_as_stale(files: Sequence[File | None], clock_us: int) -> Step:
+    def store_as_stale(files: Sequence[File | None], _: int) -> Step:
         """Replace a file that is newer than the client's, but keep its expiry and its winner."""
         found = files[0]
         if found is None:
             return again()
         replacing = storing.replace_version(found.version)
         marked = flags | _STALE | flags_of(found.attributes) & _WON
-        step = _storing(line, replacing, KEEP_EXPTIME, marked, content, max_file_bytes)
-        fallback = _storing(line, replacing, found.exptime(clock_us), marked, content, max_file_bytes)
-        return replace(step, fallback=fallback)
+        return _storing(line, replacing, KEEP_EXPTIME, marked, content, max_file_bytes)
 
     def reply(outcome: Outcome, _: int) -> Reply | Step:
         assert not isinstance(outcome, File), "a write returns a version"

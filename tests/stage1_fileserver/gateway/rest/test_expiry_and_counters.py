@@ -7,8 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
-from tests.support.gateway import Web, alone, web_next_to
-from tests.support.version_6 import servers_at_version_6
+from tests.support.gateway import Web
 
 pytestmark = pytest.mark.full
 
@@ -119,16 +118,3 @@ def test_a_rejected_increment_changes_nothing(web: Web, path: str, headers: dict
         assert web("POST", f"{path}?incr={amount}", **headers).status == 400
     assert web("POST", f"{path}?incr", b"5", **headers).status == 400
     assert web("GET", path).body == b"0"
-
-
-def test_an_older_cluster_names_the_version_that_is_needed() -> None:
-    with servers_at_version_6(), alone() as port, web_next_to(port) as web:
-        for answer in (
-            web("PUT", "/files/a", b"1", Expires_In="keep"),
-            web("PUT", "/files/a", bytes(100_000), Expires_In="keep"),
-            web("POST", "/files/a?incr=1"),
-            web("POST", "/files/a?incr=1", If_None_Match="*"),
-        ):
-            assert answer.status == 400
-            assert "cluster version 7" in answer.json["detail"]
-        assert web("GET", "/files/a").status == 404

@@ -141,20 +141,3 @@ def test_all_three_see_the_earlier_changes_of_their_transaction(client):
     assert client.asks(requests).endswith(b"OK 3\r\n")
     assert client.asks(requests).endswith(b"ERR_VERSION 4 a\r\n")
     assert client.asks(b"read a\r\n") == b"CONTENTS 3 1 60\r\n8\r\n"
-
-
-@pytest.mark.parametrize("form", [b"%b\r\n", b"begin\r\nwrite b 0\r\n\r\n%b\r\ncommit\r\n"])
-@pytest.mark.parametrize(
-    "line",
-    [
-        b"incr a",
-        b"touch a 9 1",
-        b"cas a 1 0 keep\r\n",
-        pytest.param(b"write a %d keep\r\n%b" % (PIECE_BYTES + 1, bytes(PIECE_BYTES + 1)), id="large write"),
-    ],
-)
-def test_an_older_cluster_refuses_them(form, line):
-    client = Client(Server(cluster_version=6), max_file_bytes=4 * PIECE_BYTES)
-    client.asks(b"write a 1 60\r\n1\r\n")
-    assert b"ERR_CMD_ERR this needs cluster version" in client.asks(form % line)
-    assert client.asks(b"stat a\r\nstat b\r\n") == b"STAT 1 1 60\r\nERR_FILE_NOT_FOUND\r\n"

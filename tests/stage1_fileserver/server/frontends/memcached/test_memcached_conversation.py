@@ -410,14 +410,12 @@ def test_the_longest_key_may_consist_of_characters_that_are_escaped(client: Memc
 
 
 @pytest.mark.parametrize("size", [1, 600_000])
-@pytest.mark.parametrize(("cluster_version", "deadline_seconds"), [(6, 10.5), (7, 10)])
-def test_a_stale_write_preserves_the_deadline(cluster_version: int, deadline_seconds: float, size: int) -> None:
-    """Before cluster version 7, the remaining time is rounded up."""
-    server = Server(cluster_version=cluster_version)
+def test_a_stale_write_preserves_the_deadline(size: int) -> None:
+    server = Server()
     client = Memcached(server)
     client.asks(lines(b"ms a 1\nx\nms a 1 T10\ny\n"))
     server.backend.now_us = SECOND_US // 2
     server.backend.tick()
     assert client.asks(lines(b"ms a %d I C1\n%b\n" % (size, bytes(size)))) == b"HD\r\n"
     assert client.asks(b"mg a s\r\n") == b"HD s%d X W\r\n" % size
-    assert server.backend.store.lookup(b"a").deadline_us == deadline_seconds * SECOND_US
+    assert server.backend.store.lookup(b"a").deadline_us == 10 * SECOND_US
